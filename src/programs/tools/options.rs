@@ -449,7 +449,7 @@ fn export_mode(matches: &Matches, path: Option<&String>, to: &str) -> Result<Mod
         }
         Destination::Server(server(matches, to, "target")?)
     } else {
-        let names = "follow verify replace force allow-loss target-password-file target-tls-ca target-tls-cert \
+        let names = "follow verify replace force target-password-file target-tls-ca target-tls-cert \
             target-tls-key";
         reject(
             matches,

@@ -1,6 +1,7 @@
 """`marline import` and `marline export` destroy no data by a wrong address, and do not exit with 0 if data is lost."""
 
 import gzip
+import os
 import shutil
 import signal
 
@@ -397,7 +398,7 @@ def an_append_only_file_is_refused_with_advice(server):
 
 @scenario(only_marline=True, seconds=240, quick=True)
 def producers_of_a_large_stream_are_exported(server):
-    """In one command and in parts. A target without producers causes a warning."""
+    """In one command and in parts. A target without producers causes the exit code 1."""
     message = ("XADD", "s", "IDMP", "producer", "message", "*", "a", "b")
     with server.connect() as marline:
         pipeline(marline, "XADD s 1 a b", "XCFGSET s IDMP-DURATION 9000")
@@ -408,7 +409,29 @@ def producers_of_a_large_stream_are_exported(server):
             contains(tool("export", "--verify", server.address, url(target)), "different: 0")
             equal([target.call(*message), target.call("XLEN", "s")], [first, 92])
     with peer(VALKEY) as target:
-        contains(tool("export", server.address, url(target)), "the producers are left out")
+        contains(tool("export", server.address, url(target), code=1), "skipped 1: the idempotent producers")
+
+
+@scenario(only_marline=True, options=("--client-output-limit", "4mb"))
+def producers_that_the_source_cannot_dump_are_a_loss(server):
+    send(server, "XADD s 1 a b", "XCFGSET s IDMP-DURATION 9000", "XADD s IDMP producer message * a b")
+    send(server, *(("XADD", "s", "*", "f", os.urandom(1000)) for _ in range(12_000)))
+    lost = 'the messages of the idempotent producers of the stream "s"'
+    with Server() as target:
+        contains(tool("export", server.address, url(target), code=1), f"skipped 1: {lost}")
+        contains(tool("export", "--replace", "--allow-loss", server.address, url(target)), f"left out: {lost}")
+        equal(target.call("XLEN", "s"), 12_002)
+
+
+@scenario(only_marline=True)
+def suggestions_that_redis_cannot_load_are_a_loss_in_a_file(tmp_path):
+    with Server(data="data") as server:
+        equal(send(server, "FT.SUGADD plain word 1", ("FT.SUGADD", "long", "w" * 300, 1)), [1, 1])
+        lost = 'some suggestions of "long"'
+        output = tool("export", server.address, tmp_path / "first.rdb", code=1)
+        contains(output, f"skipped 1: {lost}")
+        check('"plain"' not in output, output)
+        contains(tool("export", "--allow-loss", server.address, tmp_path / "second.rdb"), f"left out: {lost}")
 
 
 @scenario(only_marline=True, quick=True)
@@ -419,9 +442,9 @@ def limits_of_a_format_and_other_defaults_of_streams_are_reported():
 
 def report_limits(server):
     send(server, "HSET h a 1", "HEXPIRE h 1000 FIELDS 1 a", "XADD s IDMP p m * a b")
-    notes = ("Redis 7.4 and later", "Redis 8.8 and later", "producers are left out")
+    notes = ("Redis 7.4 and later", "Redis 8.8 and later", "skipped 1: the idempotent producers")
     for name, expected in (("redis", notes[:2]), ("redis7", notes[::2]), ("valkey", notes[2:])):
-        output = tool("export", "--format", name, server.address, server.home / name)
+        output = tool("export", "--format", name, server.address, server.home / name, code=int(name != "redis"))
         equal(tuple(note for note in notes if note in output), expected, name)
     with peer(REDIS_8, "--stream-idmp-duration", 3600) as source:
         fill(source)

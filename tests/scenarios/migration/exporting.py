@@ -69,10 +69,10 @@ def peers_load_the_export_of_a_cluster_and_of_a_backup():
         tool("backup", node.address, backup)
         contains(tool("export", backup, node.home / "redis.rdb"), "--format valkey")
         load(node.home / "redis.rdb", node, REDIS_8)
-        tool("export", "--format", "valkey", backup, node.home / "valkey.rdb")
+        tool("export", "--format", "valkey", "--allow-loss", backup, node.home / "valkey.rdb")
         load(node.home / "valkey.rdb", node, VALKEY)
         with peer(VALKEY) as target:
-            contains(tool("export", "--verify", backup, url(target)), "different: 0")
+            contains(tool("export", "--verify", "--allow-loss", backup, url(target)), "different: 0")
             compare(target, node)
         backup.write_bytes(backup.read_bytes()[:-9])
         tool("export", backup, node.home / "damaged.rdb", code=1)
@@ -155,10 +155,12 @@ def move_idempotent(server):
     shutil.copy(server.home / "dump.rdb", loaded.home)
     with loaded:
         check_idempotent(loaded)
-    tool("export", "--format", "redis7", server.address, server.home / "old.rdb")
+    lost = "skipped 1: the idempotent producers"
+    contains(tool("export", "--format", "redis7", server.address, server.home / "old.rdb", code=1), lost)
     load(server.home / "old.rdb", server, DEBIAN)
     with peer(DEBIAN) as old:
-        contains(tool("export", "--verify", server.address, url(old)), "different: 0")
+        contains(tool("export", server.address, url(old), code=1), lost)
+        contains(tool("export", "--verify", "--replace", "--allow-loss", server.address, url(old)), "different: 0")
     with peer(REDIS_8) as redis, redis.connect() as source:
         tool("export", server.address, url(redis))
         check_idempotent(redis)
@@ -175,11 +177,12 @@ def move_idempotent(server):
         compare(server, redis)
 
 
-def export_with_faults(targets):
+def export_with_faults(targets, *options):
     """Random writes, while the link breaks and the leader of the source or the export is killed."""
     with Cluster(shards=2) as cluster, Tunnel(targets[0]) as tunnel:
         hosts = ",".join(node.address for node in cluster.nodes)
-        with Tool("export", "--follow", "--replace", "--verify", "-h", hosts, url(tunnel, *targets[1:])) as running:
+        arguments = ("--follow", "--replace", "--verify", *options, "-h", hosts, url(tunnel, *targets[1:]))
+        with Tool("export", *arguments) as running:
 
             def kill_leader():
                 leader = cluster.busiest_leader()
@@ -212,7 +215,8 @@ def random_writes_are_exported_to_redis_despite_faults():
 @scenario(only_marline=True, seconds=200 + 30 * FAULTS, counts_writes=True)
 def random_writes_are_exported_to_valkey_despite_faults():
     with peer(VALKEY) as target:
-        export_with_faults([target])
+        # Valkey lacks the idempotent producers of the random streams.
+        export_with_faults([target], "--allow-loss")
 
 
 @scenario(only_marline=True, seconds=240, options=("--shards", 2))

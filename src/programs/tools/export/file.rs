@@ -23,7 +23,7 @@ use crate::tools::options::{Export, Options};
 use crate::tools::output::{print_error, print_error_line, progress_bar};
 use crate::tools::streams::{Output, is_standard, print_summary};
 use crate::tools::transfer::indexes;
-use crate::tools::transfer::writer::{REDUCED_STREAMS, Tally};
+use crate::tools::transfer::writer::{REDUCED_STREAMS, Tally, foreign_suggestions};
 use crate::tools::{Tool, interrupt_flag, unix_ms};
 use crate::wire::rdb::Event;
 use crate::wire::rdb::file::Encoder;
@@ -47,16 +47,27 @@ const FOREIGN_SUGGESTIONS: &str =
 const FILTERS: &str =
     "filters and sketches need Redis 8 or Redis Stack: Valkey does not load this file";
 
-/// The note about a value that not all servers load in this format, or that loses state in it.
+/// The note about a value that not all servers load in this format.
 fn version_note(value: &Value, dialect: Dialect) -> Option<&'static str> {
     match (value, dialect) {
         (Value::ExpiringHash(..), Dialect::Redis | Dialect::Redis7) => Some(FIELD_EXPIRY),
         (Value::Stream(stream), Dialect::Redis) if stream.needs_redis_8_8() => Some(NEW_STREAMS),
-        (Value::Stream(stream), _) if stream.needs_redis_8_8() => Some(REDUCED_STREAMS),
         (Value::Module(it), _) if it.name == json::TYPE.name => Some(DOCUMENTS),
         _ if value.has_foreign_suggestions() => Some(FOREIGN_SUGGESTIONS),
         (Value::Module(it), _) if it.name == suggestions::TYPE.name => Some(SUGGESTIONS),
         (Value::Module(_), _) => Some(FILTERS),
+        _ => None,
+    }
+}
+
+/// What a server that loads this format does not get of a value.
+fn lost_state(key: &[u8], value: &Value, dialect: Dialect) -> Option<String> {
+    let has_old_streams = matches!(dialect, Dialect::Redis7 | Dialect::Valkey);
+    match value {
+        Value::Stream(stream) if has_old_streams && stream.needs_redis_8_8() => {
+            Some(REDUCED_STREAMS.to_owned())
+        }
+        _ if value.has_foreign_suggestions() => Some(foreign_suggestions(key)),
         _ => None,
     }
 }
@@ -67,6 +78,7 @@ pub(super) fn run(
     export: &Export,
     path: &Path,
     dialect: Dialect,
+    allows_loss: bool,
 ) -> Result<bool, Failure> {
     let output = Output::begin(path)?;
     let (interrupt, bar) = (
@@ -92,14 +104,16 @@ pub(super) fn run(
     };
     let mut tally = Tally::default();
     let (now_ms, mut notes, mut indexes) = (unix_ms(), BTreeSet::new(), Vec::new());
+    let mut lost = BTreeSet::new();
     source.read(&bar, &mut |event| {
         match event {
             Event::Key(key) if key.expires_ms.is_some_and(|at| at <= now_ms) => tally.expired += 1,
             Event::Key(key) if key.value.is_empty_collection() => {}
-            Event::Module(name) => tally.skip(format!("data of module {name}")),
+            Event::Module(name) => _ = lost.insert(format!("data of module {name}")),
             Event::Key(key) => match &key.value {
                 Value::Other(kind) => tally.skip_key(&bar, &key.name, kind),
                 value => {
+                    lost.extend(lost_state(&key.name, value, dialect));
                     notes.extend(version_note(value, dialect));
                     notes.extend(value.has_disputed_length().then_some(match dialect {
                         Dialect::Redis => SHORT_LENGTHS,
@@ -110,8 +124,8 @@ pub(super) fn run(
                 }
             },
             Event::Index(index) => indexes.push(index),
-            Event::UnknownIndexes(what) => tally.skip(what),
-            Event::Protection => tally.skip("protection of a key from eviction".to_owned()),
+            Event::UnknownIndexes(what) => _ = lost.insert(what),
+            Event::Protection => _ = lost.insert("the protection of keys from eviction".to_owned()),
             Event::Library(code) => encoder.library(&code),
             Event::Skipped(what) => tally.skip(what.into_owned()),
         }
@@ -128,6 +142,9 @@ pub(super) fn run(
     output.finish()?;
     for note in notes {
         print_error(Tool::Export, note);
+    }
+    for what in lost {
+        tally.lose(&bar, allows_loss, what);
     }
     print_summary(path, &tally.summary("exported"));
     Ok(tally.is_complete())

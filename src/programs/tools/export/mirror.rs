@@ -429,7 +429,15 @@ impl<'s, 't> Mirror<'s, 't> {
             &mut self.source,
             &keys.unwrap_or_default(),
             &mut |keys, values| self.target.put_differing(keys, values),
-        )
+        )?;
+        self.report_unread_state();
+        Ok(())
+    }
+
+    fn report_unread_state(&mut self) {
+        for what in std::mem::take(&mut self.source.unread_state) {
+            self.target.writer.lose_at_once(what);
+        }
     }
 
     /// Counts the keys that `step` writes apart from those of the pass.
@@ -448,7 +456,9 @@ impl<'s, 't> Mirror<'s, 't> {
         self.is_quiet &= keys.is_empty();
         reader::read(&mut self.source, keys, &mut |keys, values| {
             self.target.put(keys.iter().cloned().zip(values))
-        })
+        })?;
+        self.report_unread_state();
+        Ok(())
     }
 
     fn copy_catalog(&mut self, ends_round: bool) -> Result<(), Failure> {

@@ -39,7 +39,7 @@ pub(super) fn run(options: &Options, export: &Export, copying: Copying) -> Resul
     }
     let server = match &export.destination {
         Destination::File(path, dialect) => {
-            return file::run(options, export, path, *dialect).map(exit_code);
+            return file::run(options, export, path, *dialect, copying.allows_loss).map(exit_code);
         }
         Destination::Server(server) => Target::new(server)?,
     };

@@ -78,7 +78,7 @@ const OPTIONS: &[Row] = &[
     ("import",        "",  "lost-keys",     "REPORTS", "import only the keys that a recovery in place has lost; one file with all its reports"),
     ("import export", "",  "incomplete",    "",        "copy what one member of a lost cluster has, or the base of an append-only file"),
     ("import export", "",  "force",         "",        "skip the checks that protect the keys of the target against a wrong address"),
-    ("import export", "",  "allow-loss",    "",        "only warn about lost keys, indexes or state of modules, or a failover of Redis"),
+    ("import export", "",  "allow-loss",    "",        "only warn about lost keys, indexes or other state, or a failover of Redis"),
     ("import",        "",  "catalog",       "",        "import users and settings even if the target has keys"),
     ("import",        "",  "source-cluster",       "",     "fail unless the source is in a Redis Cluster"),
     ("import",        "",  "source-password-file", "FILE", "file that contains the password of a running source"),

@@ -140,7 +140,8 @@ const EXPORT_NOTES: &str = "
 A file must not exist. It is not encrypted. A running source is fetched as a backup beside it first, which
 needs a data directory on the nodes, and --encryption-keys if they encrypt it. Redis 7.0 and later and
 Valkey load the file. If hash fields expire, it needs Redis 7.4, or --format valkey and Valkey 9.
-If streams have idempotent producers or released entries, it needs Redis 8.8; other formats leave these out.
+If streams have idempotent producers or released entries, it needs Redis 8.8. Other formats and servers
+lack these, so the exit code is 1 unless --allow-loss is given.
 
 A server must have no keys, and no function libraries that the export would change, unless --replace is
 given. --replace from a source without keys also requires --force.

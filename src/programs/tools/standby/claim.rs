@@ -24,7 +24,8 @@ use crate::tools::transfer::late_writes::ConnectionNumbers;
 use crate::tools::transfer::link::{Gate, Link, RETRY_PAUSE, RETRY_TIME};
 use crate::tools::transfer::reader::Name;
 
-const LOST_INDEX: &str = "it lacks a search index, which the output of the service names";
+const LOST_INDEX: &str =
+    "it lacks a search index or the producers of a stream, which the output of the service names";
 const PROBLEM_CHARS_MAX: usize = 400;
 /// Time between two reports, and the same while the position changes. Each report is a new map of the standby.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);

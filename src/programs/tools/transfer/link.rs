@@ -3,6 +3,7 @@
 //! Commands are sent in windows, of which at most two are unanswered. Their replies, or the requests if the replies
 //! are long, fit into the socket buffers, so that neither side waits for the other to read.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -101,6 +102,8 @@ pub(in crate::tools) struct Link<'o> {
     failing: Option<(ConnectionError, Instant)>,
     /// Whether the server is known to lack `PEXPIRETIME`, as Redis 6.2 does.
     pub(super) has_relative_times: bool,
+    /// What the values that were read lack, because the server has refused to return it.
+    pub(in crate::tools) unread_state: BTreeSet<String>,
 }
 
 impl<'o> Link<'o> {
@@ -121,6 +124,7 @@ impl<'o> Link<'o> {
             accepts_empty: false,
             failing: None,
             has_relative_times: false,
+            unread_state: BTreeSet::new(),
         };
         link.connection = Some(link.connect()?);
         Ok(link)

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use super::link::Link;
 use crate::command::modules::ModuleType;
 use crate::tools::failure::Failure;
-use crate::tools::output::print_warning;
 use crate::tools::unix_ms;
 use crate::wire::decode::Value as Reply;
 use crate::wire::rdb::value::{Group, Id, Pending, Producers, Stream, Times, Value};
@@ -235,8 +234,8 @@ impl Pages<'_, '_> {
                 .map_err(|_| Stop::Failed(self.link.unexpected("DUMP"))),
             Reply::Error(text) => {
                 let [key, text] = [self.key, &text].map(String::from_utf8_lossy);
-                print_warning(&format!(
-                    "the stream {key:?} is read without the messages of its idempotent producers: {text}"
+                self.link.unread_state.insert(format!(
+                    "the messages of the idempotent producers of the stream {key:?}: DUMP: {text}"
                 ));
                 Ok(None)
             }

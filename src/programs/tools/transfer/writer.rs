@@ -43,9 +43,9 @@ const BATCH_AGE_MAX: Duration = Duration::from_millis(200);
 const LIBRARY_LABEL: &[u8] = b"library of functions";
 /// Existing keys that are named.
 const NAMED_KEYS_MAX: u64 = 20;
-/// The warning about a target that is older than Redis 8.8, or is Valkey.
-pub(in crate::tools) const REDUCED_STREAMS: &str = "only Redis 8.8 has idempotent producers and released entries of \
-    streams: the producers are left out, and a consumer with an empty name gets those entries";
+/// What is left out if the target is older than Redis 8.8, or is Valkey.
+pub(in crate::tools) const REDUCED_STREAMS: &str = "the idempotent producers of streams and the release of their \
+    entries, which need Redis 8.8; a consumer with an empty name gets those entries";
 
 /// Runs a command with one key, also above `maxmemory`.
 const UNLIMITED: &[u8] =
@@ -84,8 +84,8 @@ pub(in crate::tools) struct Writer<'o> {
     /// Properties of the target, once they were needed.
     dialect: Option<Dialect>,
     whole_bytes_max: Option<usize>,
-    /// Whether [`REDUCED_STREAMS`] was printed.
-    has_reduced_streams: bool,
+    /// The losses that [`Writer::lose_at_once`] has printed.
+    printed_losses: BTreeSet<String>,
     /// Set while the batch becomes a transaction.
     together: Option<Memory>,
 }
@@ -104,7 +104,7 @@ impl<'o> Writer<'o> {
             begun: None,
             dialect: None,
             whole_bytes_max: None,
-            has_reduced_streams: false,
+            printed_losses: BTreeSet::new(),
             together: None,
         }
     }
@@ -184,11 +184,18 @@ impl<'o> Writer<'o> {
     /// Reports that an index, a part of one or the state of a module is left out. With `--allow-loss`, the copy still
     /// counts as complete.
     pub(in crate::tools) fn lose(&mut self, what: String) {
-        match self.copying.allows_loss {
-            true => self
-                .bar
-                .suspend(|| print_warning(&format!("left out: {what}"))),
-            false => _ = self.tally.lost.insert(what),
+        self.tally.lose(&self.bar, self.copying.allows_loss, what);
+    }
+
+    /// As [`Writer::lose`], for a loss that recurs with each copy of a key. It is printed the first time, because a
+    /// copy that follows its source has no summary until the application has stopped.
+    pub(in crate::tools) fn lose_at_once(&mut self, what: String) {
+        if !self.printed_losses.insert(what.clone()) {
+            return;
+        }
+        warn_of_loss(&self.bar, &what);
+        if !self.copying.allows_loss {
+            self.tally.lost.insert(what);
         }
     }
 
@@ -390,7 +397,7 @@ impl<'o> Writer<'o> {
             _ => Dialect::Redis,
         };
         if value.has_foreign_suggestions() && self.dialect()? != Dialect::Marline {
-            self.lose(format!("some suggestions of \"{}\"", key.escape_ascii()));
+            self.lose(foreign_suggestions(key));
         }
         let bytes = value.bytes();
         let has_parts = !matches!(value, Value::Module(_));
@@ -427,13 +434,11 @@ impl<'o> Writer<'o> {
         Ok(fields.chunks_exact(2).any(is_unused))
     }
 
-    /// The dialect for a stream with state of Redis 8.8. Warns once if the target cannot store that.
+    /// The dialect for a stream with state of Redis 8.8. It is a loss if the target cannot store that.
     fn dialect_of_streams(&mut self) -> Result<Dialect, Failure> {
         let dialect = self.dialect()?;
-        if matches!(dialect, Dialect::Redis7 | Dialect::Valkey)
-            && !std::mem::replace(&mut self.has_reduced_streams, true)
-        {
-            self.bar.suspend(|| print_warning(REDUCED_STREAMS));
+        if matches!(dialect, Dialect::Redis7 | Dialect::Valkey) {
+            self.lose_at_once(REDUCED_STREAMS.to_owned());
         }
         Ok(dialect)
     }
@@ -573,6 +578,15 @@ impl<'o> Writer<'o> {
     }
 }
 
+/// What is left out of a key with suggestions that Redis cannot store.
+pub(in crate::tools) fn foreign_suggestions(key: &[u8]) -> String {
+    format!("some suggestions of \"{}\"", key.escape_ascii())
+}
+
+fn warn_of_loss(bar: &ProgressBar, what: &str) {
+    bar.suspend(|| print_warning(&format!("left out: {what}")));
+}
+
 /// Whether a key or library was not written because it exists.
 fn is_existing(reply: &Reply) -> bool {
     let Reply::Error(text) = reply else {
@@ -591,7 +605,7 @@ pub(in crate::tools) struct Tally {
     pub(in crate::tools) updated: u64,
     /// Search indexes that were created.
     indexes: u64,
-    /// Search indexes, parts of them and state of modules that were left out.
+    /// Search indexes, parts of them, and state of modules and streams that were left out.
     lost: BTreeSet<String>,
     /// Keys that the source does not have.
     deleted: u64,
@@ -605,6 +619,14 @@ pub(in crate::tools) struct Tally {
 impl Tally {
     pub(in crate::tools) fn skip(&mut self, what: String) {
         *self.skipped.entry(what).or_default() += 1;
+    }
+
+    /// Records state that is left out. With `allows_loss`, it only prints a warning.
+    pub(in crate::tools) fn lose(&mut self, bar: &ProgressBar, allows_loss: bool, what: String) {
+        match allows_loss {
+            true => warn_of_loss(bar, &what),
+            false => _ = self.lost.insert(what),
+        }
     }
 
     /// Names and counts a key whose kind of value the target lacks.
@@ -621,7 +643,7 @@ impl Tally {
         self.has_all_keys() && self.lost.is_empty()
     }
 
-    /// Whether nothing but search indexes was left out.
+    /// Whether each key was copied, although indexes or other state may be left out.
     pub(in crate::tools) fn has_all_keys(&self) -> bool {
         self.errors.count == 0 && self.skipped.is_empty()
     }
@@ -641,7 +663,7 @@ impl Tally {
         }
         if !self.lost.is_empty() {
             text.push_str(
-                "--allow-loss accepts the loss of indexes, suggestions and the state of modules\n",
+                "--allow-loss accepts the loss of indexes, suggestions and the state of modules and streams\n",
             );
         }
         if self.indexes > 0 {
