@@ -50,16 +50,17 @@ def dump(*items):
 
 
 @contextlib.contextmanager
-def master(snapshot, commands=(), indexes=(), more=None):
+def master(snapshot, commands=(), indexes=(), more=None, more_info=""):
     """Yields the URL of a Redis 8.8 that replicates this snapshot and these commands, and lists these indexes.
 
     `more` has further replies by the first word of their command. With `CLUSTER`, the server is in a cluster.
+    `more_info` has further lines of `INFO`.
     """
     more = {} if more is None else more
     stream = b"".join(encode(command.split()) for command in commands)
     stream_id = secrets.token_hex(20)
     info = f"role:master\r\nmaster_replid:{stream_id}\r\nmaster_repl_offset:{len(stream)}\r\n"
-    info += "module:name=ReJSON,ver=80800,api=1\r\nmodule:name=bf,ver=80800,api=1\r\n"
+    info += "module:name=ReJSON,ver=80800,api=1\r\nmodule:name=bf,ver=80800,api=1\r\n" + more_info
     replies = {
         b"PSYNC": f"+FULLRESYNC {stream_id} 0\r\n${len(snapshot)}\r\n".encode() + snapshot + stream,
         b"INFO": f"${len(info)}\r\n{info}\r\n".encode(),

@@ -67,6 +67,24 @@ def an_index_of_valkey_search_without_a_usable_description_is_named(server):
     equal(definitions(server), [])
 
 
+@scenario()
+def indexes_are_imported_only_into_a_target_with_their_default_dialect(server):
+    snapshot, fields = dump(document("k:1", 3, b'{"n":1}'), VALKEY), described([["n", "NUMERIC"]])
+    valkey, remedy = "valkey_version:9.1.0\r\n", "CONFIG SET search-default-dialect 2"
+    # This server replies so for each setting.
+    configured = fields | {b"CONFIG": encode(["search-default-dialect", "2"])}
+    for more, more_info in ((fields, valkey), (configured, "")):
+        with master(snapshot, indexes=["j"], more=more, more_info=more_info) as source:
+            contains(tool("import", server.address, source, code=1), remedy)
+            equal(server.call("DBSIZE"), 0)
+            contains(tool("import", "--allow-loss", server.address, source), remedy)
+            expect(server, ("FLUSHALL", "OK"), (remedy, "OK"))
+            contains(tool("import", server.address, source), "indexes created: 1")
+            expect(server, ("FLUSHALL", "OK"), ("CONFIG SET search-default-dialect 1", "OK"))
+        with master(dump(), more=more, more_info=more_info) as source:
+            tool("import", server.address, source)
+
+
 @scenario(seconds=90)
 def an_index_that_each_master_of_a_cluster_sends_is_created_once(server):
     parts = ["j", 0x73, 1, "n", 1, "$.n", 2, 0, -1, "JSON", 1, "k:", 0, 0, 0, 0, 1.0, 0, 0, 0, 1, "a"]

@@ -448,7 +448,12 @@ def report_limits(server):
         equal(tuple(note for note in notes if note in output), expected, name)
     with peer(REDIS_8, "--stream-idmp-duration", 3600) as source:
         fill(source)
+        before = content(server)
         with follow(server, source, "--replace") as running:
+            contains(running.finish(1), "CONFIG SET stream-idmp-duration 3600")
+        equal(content(server), before)
+        contains(tool("import", "--replace", server.address, url(source)), "the source has stream-idmp-duration 3600")
+        with follow(server, source, "--replace", "--allow-loss") as running:
             running.wait_for()
             contains(running.interrupt(), "the source has stream-idmp-duration 3600")
 

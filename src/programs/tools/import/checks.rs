@@ -7,15 +7,18 @@ use crate::tools::connection::Target;
 use crate::tools::failure::Failure;
 use crate::tools::options::Copying;
 use crate::tools::output::print_warning;
-use crate::tools::transfer::guards;
 use crate::tools::transfer::link::{Link, info_field};
 use crate::tools::transfer::slots::Slots;
+use crate::tools::transfer::{guards, indexes, losses};
 use crate::wire::decode::Value;
 
 /// The settings on which the data or the clients of a server depend.
 const SETTINGS: &str = "maxmemory maxmemory-policy lfu-log-factor lfu-decay-time notify-keyspace-events timeout \
     busy-reply-threshold proto-max-bulk-len acl-pubsub-default stream-idmp-duration stream-idmp-maxsize \
     stream-node-max-entries stream-node-max-bytes search-default-dialect";
+const DIALECT: &str = "search-default-dialect";
+/// The only dialect of valkey-search, which has no setting for it.
+const DIALECT_OF_VALKEY: &str = "2";
 
 /// Checks that the import destroys no data of the target, and that the target can become equal to the sources.
 pub(super) fn before_import(
@@ -48,7 +51,7 @@ pub(super) fn before_import(
         ));
     }
     if let Some((source, _)) = sources.first() {
-        report_left_behind(source, target);
+        report_left_behind(source, target, copying)?;
     }
     if copying.force {
         return Ok(());
@@ -77,10 +80,14 @@ fn require_no_remains(target: &mut Link<'_>, copying: Copying) -> Result<(), Fai
 }
 
 /// Names the users and settings of the source that the target lacks: a server sends neither to its replicas. What the
-/// tool may not read is not named.
-fn report_left_behind(source: &Target<'_>, target: &mut Link<'_>) {
+/// tool may not read is not named. Fails if imported data depend on such a setting.
+fn report_left_behind(
+    source: &Target<'_>,
+    target: &mut Link<'_>,
+    copying: Copying,
+) -> Result<(), Failure> {
     let Ok(mut source) = Link::open(source) else {
-        return;
+        return Ok(());
     };
     if let (Some(mut names), Some(known)) = (users(&mut source), users(target)) {
         names.retain(|name| !known.contains(name));
@@ -92,25 +99,51 @@ fn report_left_behind(source: &Target<'_>, target: &mut Link<'_>) {
         }
     }
     for name in SETTINGS.split(' ') {
-        if let (Ok(Some(value)), Ok(Some(own))) = (source.setting(name), target.setting(name))
+        if let (Some(value), Ok(Some(own))) =
+            (setting_of_source(&mut source, name), target.setting(name))
             && value != own
         {
             let [value, own] = [value, own].map(|it| quoted(&it));
-            print_warning(&format!(
-                "the source has {name} {value}, the target {own}; settings are not imported: use CONFIG SET"
-            ));
+            let difference = format!("the source has {name} {value}, the target {own}");
+            match consequence(&mut source, name, copying) {
+                Some(consequence) => losses::report(
+                    copying.allows_loss,
+                    &format!(
+                        "{difference}, so {consequence}: first run CONFIG SET {name} {value} on the target"
+                    ),
+                )?,
+                None => print_warning(&format!(
+                    "{difference}; settings are not imported: use CONFIG SET"
+                )),
+            }
         }
     }
+    Ok(())
 }
 
-/// Warns unless the target reads queries as valkey-search does, which has only dialect 2.
-pub(super) fn compare_dialect_of_valkey(target: &mut Link<'_>) {
-    if matches!(target.setting("search-default-dialect"), Ok(Some(it)) if it == "1") {
-        print_warning(
-            "valkey-search reads queries in dialect 2, the target in dialect 1, where `-a b` means `-(a b)`: use \
-             CONFIG SET search-default-dialect 2",
-        );
+fn setting_of_source(source: &mut Link<'_>, name: &str) -> Option<String> {
+    let value = source.setting(name).ok()?;
+    if value.is_some() || name != DIALECT {
+        return value;
     }
+    let is_valkey = info_field(&source.info().ok()?, "valkey_version").is_some();
+    (is_valkey && has_indexes(source)).then(|| DIALECT_OF_VALKEY.to_owned())
+}
+
+/// What another value of a setting changes in the imported data, or in the results of queries on them.
+fn consequence(source: &mut Link<'_>, name: &str, copying: Copying) -> Option<&'static str> {
+    if name == DIALECT && has_indexes(source) {
+        return Some("queries of its indexes would have other results");
+    }
+    // The streams of the snapshot have their own values.
+    let shapes_new_streams = name.starts_with("stream-idmp-") && copying.follow;
+    shapes_new_streams.then_some(
+        "streams that are created during the import would recognize other repeated messages",
+    )
+}
+
+fn has_indexes(source: &mut Link<'_>) -> bool {
+    indexes::names(source).is_ok_and(|names| !names.is_empty())
 }
 
 fn users(link: &mut Link<'_>) -> Option<Vec<String>> {

@@ -404,10 +404,6 @@ impl<'o> Migrator<'_, 'o> {
         }
         let mut source = open(self.source)?;
         let names = indexes::names(&mut source)?;
-        if is_of_valkey && !names.is_empty() {
-            self.bar
-                .suspend(|| checks::compare_dialect_of_valkey(&mut writer.link));
-        }
         for (db, name) in &names {
             let info = is_of_valkey
                 .then(|| source.call(*db, &[b"FT.INFO", name]))
