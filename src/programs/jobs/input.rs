@@ -132,10 +132,11 @@ impl Input {
     }
 }
 
-/// Cuts the sources into tasks of about `split` bytes: patterns of files, directories, `keys:PREFIX` and `stream:KEY`.
+/// Cuts the sources into tasks of about `split` bytes: patterns of files, directories, `keys:PREFIX`,
+/// `strings:PREFIX` and `stream:KEY`.
 ///
 /// # Errors
-/// A source does not exist, or the cluster does not answer.
+/// A source does not exist, `keys:` has a key that is not a string, or the cluster does not answer.
 pub(super) fn plan(
     sources: &[String],
     split: u64,
@@ -149,10 +150,13 @@ pub(super) fn plan(
     let mut seen_files = BTreeSet::new();
     for source in sources {
         let no_input = || format!("{source}: there is no input");
-        if let Some(prefix) = source.strip_prefix("keys:") {
-            let mut keys = keys(prefix, queue)?;
+        if let Some((kind @ ("keys" | "strings"), prefix)) = source.split_once(':') {
+            let mut keys = scan(prefix, &["TYPE", "string"], queue)?;
             if keys.is_empty() {
                 return Err(no_input());
+            }
+            if kind == "keys" {
+                require_only_strings(prefix, &keys, queue)?;
             }
             keys.retain(|key| seen_keys.insert(key.clone()));
             inputs.extend(keys.chunks(KEYS_MAX).map(|it| Input::Keys(it.to_vec())));
@@ -174,8 +178,30 @@ pub(super) fn plan(
     Ok(inputs)
 }
 
-/// The keys of the strings that begin with `prefix`.
-fn keys(prefix: &str, queue: &mut Queue) -> Result<Vec<Vec<u8>>, String> {
+/// Fails if a key with this prefix has another type. `strings` is sorted.
+fn require_only_strings(
+    prefix: &str,
+    strings: &[Vec<u8>],
+    queue: &mut Queue,
+) -> Result<(), String> {
+    let mut others = scan(prefix, &[], queue)?;
+    others.retain(|key| strings.binary_search(key).is_err());
+    // Strings that were created between the two scans are among them.
+    for keys in others.chunks(KEYS_MAX) {
+        let found = queue.find_other_type(keys);
+        if let Some(at) = found.map_err(|error| error.to_string())? {
+            let key = String::from_utf8_lossy(&keys[at]);
+            return Err(format!(
+                "keys:{prefix}: the key '{key}' is not a string, so it has no line: choose a longer prefix, or write \
+                 strings:{prefix} to omit other types"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// The sorted keys that begin with `prefix`. `filter`: further options of `SCAN`.
+fn scan(prefix: &str, filter: &[&str], queue: &mut Queue) -> Result<Vec<Vec<u8>>, String> {
     let special = |c: char| {
         if "*?[]\\".contains(c) {
             format!("\\{c}")
@@ -186,9 +212,8 @@ fn keys(prefix: &str, queue: &mut Queue) -> Result<Vec<Vec<u8>>, String> {
     let pattern = prefix.chars().map(special).collect::<String>() + "*";
     let (mut cursor, mut keys) = ("0".to_owned(), BTreeSet::new());
     loop {
-        let reply = queue.call(&[
-            "SCAN", &cursor, "MATCH", &pattern, "COUNT", "1000", "TYPE", "string",
-        ]);
+        let command = ["SCAN", &cursor, "MATCH", &pattern, "COUNT", "1000"];
+        let reply = queue.call(&[&command[..], filter].concat());
         let reply = reply.map_err(|error| error.to_string())?;
         if let Value::Array(reply) = reply
             && let [next, Value::Array(found)] = &reply[..]

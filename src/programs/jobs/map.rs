@@ -203,14 +203,18 @@ impl Request {
 }
 
 fn decoding(matches: &Matches, sources: &[String]) -> Result<Decoding, Failure> {
-    let is_in_cluster =
-        |source: &String| source.starts_with("keys:") || source.starts_with("stream:");
+    let is_in_cluster = |source: &String| {
+        matches!(
+            source.split_once(':'),
+            Some(("keys" | "strings" | "stream", _))
+        )
+    };
     let rows = arguments::number(matches, "header-rows")?;
     let has_header = rows.is_some() || matches.opt_present("header");
     match (has_header, matches.opt_present("raw")) {
         (false, false) => Ok(Decoding::Text),
         _ if sources.iter().any(is_in_cluster) => Err(Failure::usage(
-            "--header and --raw are for files and stdin, not for keys: and stream:",
+            "--header and --raw are for files and stdin, not for keys:, strings: and stream:",
         )),
         (false, true) => Ok(Decoding::Raw),
         (true, true) => Err(Failure::usage("--header cannot be combined with --raw")),

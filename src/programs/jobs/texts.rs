@@ -58,7 +58,7 @@ Examples:
 #[rustfmt::skip]
 pub(super) const MAP: Help = Help {
     options: &[
-        ("input", "SOURCE", "files, a directory, - for stdin, keys:PREFIX or stream:KEY"),
+        ("input", "SOURCE", "files, a directory, - for stdin, keys:PREFIX, strings:PREFIX or stream:KEY"),
         ("split", "BYTES", "length of a task (default 64mb, of stdin 1mb)"),
         ("header", "", "the input is CSV: each task begins with its first record"),
         ("header-rows", "N", "as --header, with the first N records, such as a title and the names"),
@@ -78,7 +78,7 @@ order of the input.",
 Sources: files, patterns such as 'logs/*.gz', and directories without hidden files and markers, which the
 workers must see under the same paths; - for stdin; keys:PREFIX for lines `key TAB value`; stream:KEY for
 a line of each entry. Files are cut at line ends into tasks of about --split bytes; .csv files and inputs with
---header are cut between records.
+--header are cut between records. keys: refuses keys that are not strings; strings:PREFIX omits them.
 
 Programs get lines that end in LF, without a byte order mark. UTF-16 with such a mark becomes UTF-8; other
 bytes are unchanged. gzip, bzip2, xz and zstd are decompressed. Files that are compressed or in UTF-16 are

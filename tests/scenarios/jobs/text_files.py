@@ -217,6 +217,18 @@ def map_refuses_a_prefix_without_strings(server):
     contains(finish(start([server], "cat", "--input", "keys:user:"), code=1)[1], "there is no input")
 
 
+@scenario(only_marline=True)
+def map_omits_keys_of_other_types_only_if_it_is_asked_for_strings(server):
+    server.call("SET", "user:1", "Ann")
+    server.call("HSET", "user:2", "name", "Bob")
+    with Worker([server], "cat", "cat"):
+        output, messages = finish(start([server], "cat", "--input", "keys:user:"), code=1)
+        equal(output, "")
+        contains(messages, "the key 'user:2' is not a string")
+        for source in ("strings:user:", "keys:user:1"):
+            equal(finish(start([server], "cat", "--input", source))[0], "user:1\tAnn\n", source)
+
+
 @scenario(only_marline=True, quick=True)
 def map_stores_no_key_if_a_key_repeats_or_a_late_line_is_refused(server):
     first = "".join(f"{number}\t1\n" for number in range(1000))
