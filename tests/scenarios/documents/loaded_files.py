@@ -513,7 +513,7 @@ def an_index_has_nested_fields_and_every_key(server):
     for query, count in (("@late:[0 +inf]", 1999), ("@late_text:{unknown}", 1)):
         equal(server.call("FT.SEARCH", "i", query, "LIMIT", 0, 0), [count], query)
     equal(server.call("FT.SEARCH", "i", "@who_name:person @tags:{b} @cast_age:[0 +inf]", "LIMIT", 0, 0), [2000])
-    more = load(server, '{"id":"x"}', *BY_ID, "--index", "i", name="-")
+    more = load(server, '{"id":"x"}', *BY_ID, "--index", "i", name="-", code=1)
     contains(more.out, "The index i exists")
     contains(more.errors, "do not fit the index i")
     contains(load(server, MOVIES, "--prefix", "other:", "--index", "i", code=1).errors, "for another prefix or type")

@@ -85,7 +85,7 @@ pub(super) fn create(link: &mut Link<'_>, db: u8, schema: &Schema) -> Result<(),
     }
 }
 
-/// A warning if the index lacks keys, because their values do not fit its fields.
+/// The message if the index lacks keys, because their values do not fit its fields.
 ///
 /// # Errors
 /// The cluster is unavailable.
@@ -103,7 +103,8 @@ pub(super) fn failures(
     };
     Ok(match field(errors, "indexing failures") {
         Some(Value::Int(count @ 1..)) => Some(format!(
-            "the values of {count} of its keys do not fit the index {name}, so no query finds them; {}: {}",
+            "the values of {count} of its keys do not fit the index {name}, so no query finds them; {}: {}. \
+             Correct these keys, or drop the index and load the file with --replace",
             text("last indexing error key"),
             text("last indexing error")
         )),

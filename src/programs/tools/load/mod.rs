@@ -78,7 +78,7 @@ pub fn run(args: &[String]) -> i32 {
     result.map_or_else(|failure| failure.report(TOOL, &options), exit_code)
 }
 
-/// Returns whether all rows are stored.
+/// Returns whether all rows are stored. Fails if the index lacks a key.
 fn load(
     matches: &Matches,
     options: &Options,
@@ -116,8 +116,8 @@ fn load(
     if let (Some(name), Some(query), Some(link), false) =
         (index, query, links.first_mut(), request.is_dry_run)
     {
-        if let Some(warning) = index::failures(link, request, name)? {
-            report.warn(&warning);
+        if let Some(message) = index::failures(link, request, name)? {
+            return Err(Failure::error(report::printable(&message)));
         }
         let (name, query) = (report::for_shell(name), report::for_shell(&query));
         let cli = cli_command(matches, options, request);

@@ -22,7 +22,8 @@ Examples:
   marline load movies.csv --prefix movie: --key id --index movies
   marline load orders.jsonl.gz --prefix order: --key shop,number --type hash --dry-run
 
-Exit codes: 0 all rows are stored · 1 some are not, or the file is empty · 2 usage · 4 no connection";
+Exit codes: 0 all rows are stored · 1 some are not, the index lacks keys, or the file is empty · 2 usage ·
+4 no connection";
 
 const TREATMENTS: [(&str, Treatment); 2] = [("keep", Treatment::Keep), ("skip", Treatment::Skip)];
 
