@@ -1,6 +1,7 @@
 //! Runs the slices of [searches](crate::engine::key_search), one in each turn.
 //!
-//! A search belongs to the KEYS of a client, or it is one shard's part of [KEYS across shards](crate::features::loans::keys):
+//! A search belongs to the KEYS of a client, or it is one shard's part of [KEYS across
+//! shards](crate::features::loans::keys):
 //!
 //! | request of `main` | reply |
 //! |---|---|

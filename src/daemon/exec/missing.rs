@@ -8,7 +8,7 @@ use crate::features::search::indexes::{IndexName, QueryPatience};
 use crate::store::cold::prefetch::ColdValue;
 
 /// The error of a command that lacks something. Its run is undone, so it reaches no client.
-pub const UNDONE: &str = "ERR the unit runs again";
+pub const UNDONE: &str = "the unit runs again";
 
 /// Why a run is undone, and its unit runs again.
 pub enum Missing {

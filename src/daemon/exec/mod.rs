@@ -7,7 +7,8 @@
 //! write is held, also an error or an absent key. Plain reads of named keys by other clients see the committed state,
 //! and do not wait.
 //!
-//! - [`unit`](mod@unit): a request as a value. [`run`](mod@run): the plan of one run, and the writes of the node itself.
+//! - [`unit`](mod@unit): a request as a value. [`run`](mod@run): the plan of one run, and the writes of the node
+//!   itself.
 //! - [`admit`]: leadership, memory and log space, before the first write. [`sizes`]: values that would not fit.
 //! - [`shortage`]: what precedes a refusal at the hard limit. [`demands`]: a cache evicts for a large write.
 //!   [`defragment`]: the memory of deleted values returns.

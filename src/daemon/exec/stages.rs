@@ -9,7 +9,8 @@
 //! ```
 //!
 //! A stage that parks a unit returns [`Flow::Waits`]. The entrance of the unit keeps it, and submits it again when
-//! [its reason has ended](crate::node::waits). The unit then passes all stages again, because its leader may have changed.
+//! [its reason has ended](crate::node::waits). The unit then passes all stages again, because its leader may have
+//! changed.
 //!
 //! Invariants:
 //!

@@ -1,4 +1,5 @@
-//! What a run leaves besides its changes and its reply: lines of `MONITOR`, counts, entries of the slow log, and cursors.
+//! What a run leaves besides its changes and its reply: lines of `MONITOR`, counts, entries of the slow log, and
+//! cursors.
 //!
 //! A run that is undone has to leave none of them, or a unit would appear once for each of its runs. Lines are held
 //! until the run has ended. Counts are added at once, because `INFO` in a transaction shows them, and are taken back by

@@ -175,6 +175,7 @@ impl Node {
             measured_bytes: self.used_bytes() - self.engine.keyspace.dataset_bytes(),
             peak_bytes,
             written_bytes: self.engine.keyspace.written_bytes(),
+            has_index_jobs: self.indexes.has_jobs(),
         })
     }
 

@@ -6,7 +6,8 @@
 //!
 //! Invariants:
 //!
-//! 1. The overhead exceeds its recent peak by no more than the bytes that are written.
+//! 1. The overhead grows by no more than the bytes that are written, except to return to its level before a job of an
+//!    index. The measurement falls short during such a job, because the most that it can take is deducted.
 //! 2. It does not grow by the memory that reading clients keep, however long they keep it.
 
 use crate::reactor::timer::Nanos;
@@ -14,9 +15,6 @@ use crate::reactor::timer::Nanos;
 /// The memory of reading clients is added up again after this time, or when the measured memory has grown by so much.
 const READERS_NANOS: Nanos = 100_000_000;
 const READERS_STEP_BYTES: usize = 256 << 10;
-/// The overhead may return to its peak of this period and the one before, without further writes. Its measurement falls
-/// short while indexes are built, because the estimates of those jobs are deducted from it.
-const PERIOD_NANOS: Nanos = 2_500_000_000;
 /// The capacity of a client's buffers is up to so many times their length.
 const CAPACITY_FACTOR: usize = 2;
 
@@ -27,32 +25,9 @@ pub(super) struct Overhead {
     bytes: usize,
     /// The bytes of all writes, as of the last turn.
     written_bytes: u64,
-    recent: RecentPeak,
+    /// The most bytes that have counted since the running jobs of indexes began; 0 without any.
+    bytes_during_jobs: usize,
     readers: Readers,
-}
-
-/// The most bytes that have counted in the last two periods.
-#[derive(Debug, Default)]
-struct RecentPeak {
-    /// The number of the current period.
-    period: u64,
-    current_bytes: usize,
-    previous_bytes: usize,
-}
-
-impl RecentPeak {
-    /// Notes the bytes that count now, and returns the peak.
-    fn note(&mut self, bytes: usize, now: Nanos) -> usize {
-        let period = now / PERIOD_NANOS;
-        if period != self.period {
-            let is_next = period == self.period + 1;
-            self.previous_bytes = if is_next { self.current_bytes } else { 0 };
-            self.current_bytes = 0;
-            self.period = period;
-        }
-        self.current_bytes = self.current_bytes.max(bytes);
-        self.current_bytes.max(self.previous_bytes)
-    }
 }
 
 /// The last sum of the memory of reading clients.
@@ -74,6 +49,8 @@ pub(super) struct Turn {
     pub(super) peak_bytes: usize,
     /// The bytes of all writes so far.
     pub(super) written_bytes: u64,
+    /// Whether other threads work on indexes.
+    pub(super) has_index_jobs: bool,
 }
 
 impl Overhead {
@@ -87,21 +64,22 @@ impl Overhead {
     pub(super) fn reset(&mut self, turn: Turn) {
         self.bytes = turn.measured_bytes.max(turn.peak_bytes);
         self.written_bytes = turn.written_bytes;
-        self.recent = RecentPeak::default();
+        self.bytes_during_jobs = 0;
     }
 
     /// The overhead after a turn. `reader_bytes` adds up the memory of reading clients, which visits every client.
     pub(super) fn after(mut self, turn: Turn, reader_bytes: impl FnOnce() -> usize) -> Overhead {
         let new_bytes = turn.written_bytes.saturating_sub(self.written_bytes) as usize;
         self.written_bytes = turn.written_bytes;
-        let recent_bytes = self.recent.note(self.bytes, turn.now);
+        let level = self.bytes.max(self.bytes_during_jobs);
+        self.bytes_during_jobs = if turn.has_index_jobs { level } else { 0 };
         if turn.measured_bytes <= self.bytes {
             self.bytes = turn.measured_bytes.max(turn.peak_bytes);
             return self;
         }
         let is_old = turn.now >= self.readers.summed_at + READERS_NANOS;
         let has_grown = turn.measured_bytes > self.readers.measured_bytes + READERS_STEP_BYTES;
-        let bytes_max = recent_bytes + new_bytes;
+        let bytes_max = level + new_bytes;
         if bytes_max > self.bytes && (is_old || has_grown) {
             self.readers = Readers {
                 bytes: reader_bytes(),
@@ -128,6 +106,7 @@ mod tests {
             measured_bytes,
             peak_bytes: 0,
             written_bytes: written_bytes as u64,
+            has_index_jobs: false,
         }
     }
 
@@ -150,16 +129,15 @@ mod tests {
     }
 
     #[test]
-    fn it_returns_to_a_recent_level_without_writes() {
-        let fallen = || one_mebibyte().after(turn(0, 0), || 0);
-        assert_eq!(fallen().bytes(), 0);
-        assert_eq!(fallen().after(turn(20 * MIB, 0), || 0).bytes(), MIB);
-        for (periods, bytes) in [(1, MIB), (2, 0)] {
-            let later = Turn {
-                now: periods * PERIOD_NANOS,
-                ..turn(20 * MIB, 0)
+    fn without_writes_it_returns_only_to_its_level_before_a_job_of_an_index() {
+        for (has_index_jobs, bytes) in [(true, MIB), (false, 0)] {
+            let dip = Turn {
+                has_index_jobs,
+                ..turn(0, 0)
             };
-            assert_eq!(fallen().after(later, || 0).bytes(), bytes);
+            let overhead = one_mebibyte().after(dip, || 0).after(dip, || 0);
+            assert_eq!(overhead.bytes(), 0);
+            assert_eq!(overhead.after(turn(20 * MIB, 0), || 0).bytes(), bytes);
         }
     }
 

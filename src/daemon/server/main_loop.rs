@@ -135,8 +135,8 @@ fn advance(cx: &mut Cx<'_, Node>) {
     }
 }
 
-/// Runs the forwarded and blocked commands that need not wait any longer, and moves the loans on. Returns true after the
-/// first of these that has done anything, so that the engine is polled before the next one.
+/// Runs the forwarded and blocked commands that need not wait any longer, and moves the loans on. Returns true after
+/// the first of these that has done anything, so that the engine is polled before the next one.
 fn resume_as_member(cx: &mut Cx<'_, Node>, are_clients_first: bool) -> bool {
     // They may hold locks, so they get the room that a commit has made before all other writes.
     let has_resumed = serve::resume_aside(cx, handle);

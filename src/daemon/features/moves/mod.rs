@@ -7,7 +7,8 @@
 //! The [layout](crate::command::layout) is all the state that a move has, so the next leader continues it.
 //!
 //! - [`state`]: what a node keeps. [`commands`]: which moves are accepted. `reports`: ranges, prefixes and advice.
-//! - [`sampling`], [`samples`]: the recent units. `forecast`: which writes would cross. `warnings`: what else would be slow.
+//! - [`sampling`], [`samples`]: the recent units. `forecast`: which writes would cross. `warnings`: what else would be
+//!   slow.
 //! - [`mover`]: when the next [`step`] is taken. `room`: whether keys fit their nodes.
 //! - [`sizes`]: the sizes of shards, by which their replicas are placed. [`announce`]: the layout on other nodes.
 

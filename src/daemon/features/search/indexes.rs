@@ -156,6 +156,11 @@ impl Indexes {
         self.congestions > 0
     }
 
+    /// Whether other threads build, merge or free parts of indexes.
+    pub fn has_jobs(&self) -> bool {
+        self.freeing_bytes > 0 || self.job_bytes.iter().any(|&bytes| bytes > 0)
+    }
+
     /// The bytes that another thread is freeing.
     pub fn freeing_bytes(&self) -> usize {
         self.freeing_bytes
