@@ -385,9 +385,10 @@ impl LogFile {
         let position = self.position;
         let is_same = |file: &Candidate| file.metadata.ino() == position.inode;
         let mut files = rotation::list(&self.path, position.inode, None)?;
-        files.retain(|file| {
-            file.path == self.path || modified_ns(&file.metadata) >= position.modified_ns
-        });
+        let is_older = |file: &mut Candidate| {
+            file.path != self.path && modified_ns(&file.metadata) < position.modified_ns
+        };
+        let latest_older = files.extract_if(.., is_older).last();
         let may_be_copy = |file: &Candidate| position.offset > 0 && file.may_be_copy();
         let mut likely: Vec<&Candidate> = files
             .iter()
@@ -424,6 +425,12 @@ impl LogFile {
         if self.was_truncated_at_end {
             log::warn!("{path}: the log was truncated without a copy; reading from the beginning");
         } else if position.offset > 0 {
+            // A feed that is behind may have read the log between its copy and its truncation, and so after that copy.
+            if let Some(copy) = latest_older.filter(may_be_copy)
+                && self.continue_in(&copy)? != Some(false)
+            {
+                return Ok(());
+            }
             let offset = position.offset;
             self.report_loss(
                 &format!(

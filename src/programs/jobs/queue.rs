@@ -208,15 +208,25 @@ impl Queue {
         }
     }
 
-    /// The position of the first of these keys that has another type than a string, as far as the user may read them.
+    /// The position of the first of these keys that cannot be read as a string.
     pub(super) fn find_other_type(&mut self, keys: &[Vec<u8>]) -> Result<Option<usize>, Error> {
         self.repeat(|client| {
             let mut pipeline = client.pipeline();
             for key in keys {
                 pipeline.add(&[b"STRLEN", &key[..]]);
             }
-            let is_other_type = |reply: &Value| matches!(reply, Value::Error(text) if text.starts_with(b"WRONGTYPE"));
-            Ok(pipeline.run()?.iter().position(is_other_type))
+            let replies = pipeline.run()?;
+            let first = replies.iter().position(|it| matches!(it, Value::Error(_)));
+            match first.map(|at| &replies[at]) {
+                Some(Value::Error(text)) if is_temporary_reply(text) => {
+                    Err(Error::UnknownOutcome {
+                        node: client.node().to_owned(),
+                        cause: Cause::ErrorReply(text.clone()),
+                        replies: Vec::new(),
+                    })
+                }
+                _ => Ok(first),
+            }
         })
     }
 

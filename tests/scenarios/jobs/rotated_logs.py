@@ -258,6 +258,18 @@ def a_rotated_file_that_is_gone_stops_the_feed_until_it_is_back(server):
     feed(server, path, numbered(0, 30))
 
 
+@scenario(only_marline=True, counts_writes=True)
+def a_feed_that_has_read_the_log_after_its_copy_continues_in_that_copy(server):
+    path, copy = server.home / "app.log", server.home / "app.log.1"
+    append(path, numbered(0, 10))
+    feed(server, path, numbered(0, 10))
+    copy.write_bytes(numbered(0, 20))
+    copied_ns = path.stat().st_mtime_ns - 1_000_000_000
+    os.utime(copy, ns=(copied_ns, copied_ns))
+    path.write_bytes(numbered(20, 30))
+    feed(server, path, numbered(0, 30))
+
+
 @scenario(only_marline=True, counts_writes=True, alone=True)
 def a_running_feed_that_has_read_all_lines_continues_after_a_truncation(server):
     path = server.home / "app.log"

@@ -177,11 +177,11 @@ def move_idempotent(server):
         compare(server, redis)
 
 
-def export_with_faults(targets, *options):
+def export_with_faults(targets, skipped=None):
     """Random writes, while the link breaks and the leader of the source or the export is killed."""
     with Cluster(shards=2) as cluster, Tunnel(targets[0]) as tunnel:
         hosts = ",".join(node.address for node in cluster.nodes)
-        arguments = ("--follow", "--replace", "--verify", *options, "-h", hosts, url(tunnel, *targets[1:]))
+        arguments = ("--follow", "--replace", "--verify", "-h", hosts, url(tunnel, *targets[1:]))
         with Tool("export", *arguments) as running:
 
             def kill_leader():
@@ -201,7 +201,9 @@ def export_with_faults(targets, *options):
                     fault()
                 writer.wait_for_writes(100)
             running.wait_for()
-            contains(running.interrupt(), "different: 0")
+            output = running.interrupt(code=1 if skipped else 0)
+            contains(output, "different: 0")
+            contains(output, skipped or "skipped: 0")
         cluster.wait_until_ready()
         compare(targets[0], cluster.nodes[0])
 
@@ -216,7 +218,7 @@ def random_writes_are_exported_to_redis_despite_faults():
 def random_writes_are_exported_to_valkey_despite_faults():
     with peer(VALKEY) as target:
         # Valkey lacks the idempotent producers of the random streams.
-        export_with_faults([target], "--allow-loss")
+        export_with_faults([target], "skipped 1: the idempotent producers")
 
 
 @scenario(only_marline=True, seconds=240, options=("--shards", 2))

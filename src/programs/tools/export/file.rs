@@ -23,7 +23,7 @@ use crate::tools::options::{Export, Options};
 use crate::tools::output::{print_error, print_error_line, progress_bar};
 use crate::tools::streams::{Output, is_standard, print_summary};
 use crate::tools::transfer::indexes;
-use crate::tools::transfer::writer::{REDUCED_STREAMS, Tally, foreign_suggestions};
+use crate::tools::transfer::writer::{REDUCED_STREAMS, Tally, foreign_suggestions, is_reduced};
 use crate::tools::{Tool, interrupt_flag, unix_ms};
 use crate::wire::rdb::Event;
 use crate::wire::rdb::file::Encoder;
@@ -62,11 +62,8 @@ fn version_note(value: &Value, dialect: Dialect) -> Option<&'static str> {
 
 /// What a server that loads this format does not get of a value.
 fn lost_state(key: &[u8], value: &Value, dialect: Dialect) -> Option<String> {
-    let has_old_streams = matches!(dialect, Dialect::Redis7 | Dialect::Valkey);
     match value {
-        Value::Stream(stream) if has_old_streams && stream.needs_redis_8_8() => {
-            Some(REDUCED_STREAMS.to_owned())
-        }
+        Value::Stream(stream) if is_reduced(stream, dialect) => Some(REDUCED_STREAMS.to_owned()),
         _ if value.has_foreign_suggestions() => Some(foreign_suggestions(key)),
         _ => None,
     }

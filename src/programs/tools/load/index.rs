@@ -94,6 +94,9 @@ pub(super) fn failures(
     request: &Request,
     name: &str,
 ) -> Result<Option<String>, Failure> {
+    // A query waits for the first scan of a new index, which also finds the keys that were there before.
+    let count: [&[u8]; 6] = [b"FT.SEARCH", name.as_bytes(), b"*", b"LIMIT", b"0", b"0"];
+    link.call(request.db, &count)?;
     let info = info(link, request, name)?.unwrap_or(Value::Nil);
     let errors = field(&info, "Index Errors").unwrap_or(&Value::Nil);
     let text = |name: &str| {

@@ -42,8 +42,8 @@ the target first. To add keys to those of a target, use marline import.
 With --until, DIR gets the keys that a node had before TIME. DIRECTORY is the data directory of that
 node, which may be running; name several members if none has all shards. marline history lists the
 times of deletions. TIME is like 2026-11-23T20:10:00.250Z or 2026-11-23T21:10+01:00, an age such as
-10m, or Unix seconds. If a shard of a cluster has no write after TIME, name most members, or add
---incomplete if the node was up to date.
+10m, or Unix seconds. If a shard of a cluster has no write after TIME, name half of its replicas, or
+add --incomplete if the node was up to date.
 
 DIR must be empty or absent. --force replaces the data in it, and keeps users, backups and unknown files.
 

@@ -145,7 +145,7 @@ pub(super) fn load(
         if let Some(text) = possible_lag(&pasts, past, path, &own) {
             if !accepts_incomplete {
                 return Err(format!(
-                    "{text}. Name the directories of most members, or add --incomplete if that node was up to date"
+                    "{text}. Name at least half of the replicas of these shards, or add --incomplete if that node was up to date"
                 ));
             }
             print_warning(&text);

@@ -29,7 +29,7 @@ use crate::tools::{EXIT_ERROR, unix_ms};
 use crate::wire::decode::Value as Reply;
 use crate::wire::quote::double_quoted;
 use crate::wire::rdb::index::{Index, one_by_one};
-use crate::wire::rdb::value::Value;
+use crate::wire::rdb::value::{Stream, Value};
 use crate::wire::rdb::write::{Dialect, payload_in};
 use crate::wire::rdb::{Event, Key};
 use crate::wire::request::OwnedArgs;
@@ -391,7 +391,7 @@ impl<'o> Writer<'o> {
                 return Ok(Written::Queued);
             }
             Value::ExpiringHash(..) => self.dialect()?,
-            Value::Stream(stream) if stream.needs_redis_8_8() => self.dialect_of_streams()?,
+            Value::Stream(stream) if stream.needs_redis_8_8() => self.dialect_of_stream(stream)?,
             Value::Stream(stream) if stream.has_two_times() => self.dialect()?,
             _ if value.has_disputed_length() => self.dialect()?,
             _ => Dialect::Redis,
@@ -435,9 +435,9 @@ impl<'o> Writer<'o> {
     }
 
     /// The dialect for a stream with state of Redis 8.8. It is a loss if the target cannot store that.
-    fn dialect_of_streams(&mut self) -> Result<Dialect, Failure> {
+    fn dialect_of_stream(&mut self, stream: &Stream) -> Result<Dialect, Failure> {
         let dialect = self.dialect()?;
-        if matches!(dialect, Dialect::Redis7 | Dialect::Valkey) {
+        if is_reduced(stream, dialect) {
             self.lose_at_once(REDUCED_STREAMS.to_owned());
         }
         Ok(dialect)
@@ -576,6 +576,14 @@ impl<'o> Writer<'o> {
             (self.bar).suspend(|| print_report(&format!("kept the later value of {label}\n")));
         }
     }
+}
+
+/// Whether a stream loses [state](REDUCED_STREAMS) in a dialect. Its settings for producers alone are no loss.
+pub(in crate::tools) fn is_reduced(stream: &Stream, dialect: Dialect) -> bool {
+    let mut pending = stream.groups.iter().flat_map(|group| &group.pending);
+    let has_released = pending.any(|entry| entry.consumer.is_none());
+    let has_producers = !stream.producers.messages.is_empty();
+    matches!(dialect, Dialect::Redis7 | Dialect::Valkey) && (has_producers || has_released)
 }
 
 /// What is left out of a key with suggestions that Redis cannot store.
