@@ -7,6 +7,7 @@ from support.cluster import Cluster
 from support.copying import LIBRARY, content
 from support.deployment import Error, expect
 from support.harness import check, equal, scenario
+from support.server import eventually
 from support.standby import (
     copy_once,
     durable,
@@ -53,7 +54,7 @@ def a_source_is_not_copied_until_the_service_may_store_marks():
             equal(content(target), {})
             expect(source, ("ACL SETUSER default +repl|standby", "OK"))
             wait_for_copy(source, target, "marked")
-            equal(content(target), content(source))
+            eventually(lambda: content(target) == content(source), "the first copy is not complete")
             wait_for_marks(target)
             wait_for_finding(target, 0, "s behind")
             save_while_running([source])
