@@ -1,6 +1,6 @@
 //! What every command leaves behind, whatever its origin: a line of MONITOR, counters, and entries of the command logs.
 
-use super::traces;
+use super::{documents, traces};
 use crate::command::id::CommandId;
 use crate::command::spec::{CommandSpec, flag};
 use crate::node::context::{Context, Flow};
@@ -63,7 +63,7 @@ pub fn call(
     run: impl FnOnce(&mut Context<'_, '_, '_>) -> Flow,
 ) -> Flow {
     let is_monitored = !ctx.node.listeners.monitors.is_empty();
-    if is_monitored && !is_reported_later(spec) {
+    if is_monitored && !is_reported_later(spec) && !documents::has_job(ctx) {
         shown.with(|args| monitor::report(ctx, spec, args));
     }
     let (metrics, request_bytes) = (&ctx.node.metrics, ctx.request.bytes);

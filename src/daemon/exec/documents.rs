@@ -85,6 +85,11 @@ fn job<'c>(ctx: &'c Context<'_, '_, '_>) -> Option<&'c Job> {
     carried?.document.as_ref()
 }
 
+/// Whether the present request has run before, and has started a job.
+pub(super) fn has_job(ctx: &Context<'_, '_, '_>) -> bool {
+    job(ctx).is_some()
+}
+
 /// Executes a JSON command that is a unit of its own, or lets it wait.
 #[inline(never)]
 pub(super) fn execute(

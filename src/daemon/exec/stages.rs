@@ -15,6 +15,7 @@
 //! Invariants:
 //!
 //! 1. A parked unit has done nothing. It has left no change, reply or message, no line of `MONITOR` and no count.
+//!    Only one that waits for its own [task](super::tasks) has its line already.
 //! 2. A unit is whole or absent: one that exceeds a limit is undone, and gets an error.
 //! 3. A reply that depends on an uncommitted write is [held](super::hold) until that is [released](super::release).
 
@@ -305,6 +306,10 @@ fn suspend(ctx: &mut Context<'_, '_, '_>, plan: &Plan<'_>, running: &Running<'_>
         !hold::has_written(ctx) || flow == Flow::Barrier,
         "an unfinished unit has no effect"
     );
+    // A task has begun: a read takes effect at this run, so `MONITOR` shows it now, and not at the run that replies.
+    if flow == Flow::Waits(Reason::Task) {
+        return traces::keep(ctx);
+    }
     if flow.is_retried() {
         return undo(ctx, running, true);
     }
