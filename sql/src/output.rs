@@ -466,7 +466,7 @@ pub struct FileWriter {
 enum FileFormat {
     Text(Rows),
     Parquet(Box<ArrowWriter<std::fs::File>>),
-    Workbook(Box<Workbook<std::fs::File>>),
+    Workbook(Box<Workbook>),
 }
 
 impl FileWriter {

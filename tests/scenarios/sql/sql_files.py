@@ -832,6 +832,15 @@ def texts_stay_texts_in_results_for_spreadsheets(tmp_path):
         contains(ask(node, f"AS CSV {query}").decode(), "\n=1+1,02134,")
         fails(node, "SELECT repeat('x', 40000) AS a INTO 'b.xlsx'", "32767 characters")
         check(not (tmp_path / "b.xlsx").exists(), "an incomplete workbook exists")
+        rows = "SELECT value AS n, CASE WHEN value % 2 = 0 THEN ' é' || value END AS t FROM range(20000) ORDER BY n"
+        equal(ask(node, f"{rows} INTO 'c.xlsx'"), 20_000)
+        _, *found = openpyxl.load_workbook(tmp_path / "c.xlsx").active.values
+        equal(found, [(it, None if it % 2 else f" é{it}") for it in range(20_000)])
+        odd = "SELECT chr(1) || chr(65535) || '_x0041_' AS a, DATE '1899-01-01' AS b"
+        equal(ask(node, f"{odd} INTO 'd.xlsx'"), 1)
+        # openpyxl leaves the escapes of a workbook as they are.
+        _, found = openpyxl.load_workbook(tmp_path / "d.xlsx").active.values
+        equal(found, ("_x0001__xFFFF__x005F_x0041_", "1899-01-01"))
 
 
 @scenario(only_marline=True, seconds=120)
