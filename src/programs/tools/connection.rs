@@ -30,7 +30,7 @@ use serde_json::value::RawValue;
 
 use crate::client::Client;
 use crate::client::builder::Builder;
-use crate::client::connection::given_nodes;
+use crate::client::connection::{given_nodes, log_in};
 use crate::client::error::Cause;
 use crate::client::identity::{self, Answer, Refusal};
 use crate::client::membership::Membership;
@@ -167,10 +167,8 @@ pub(super) struct Target<'o> {
     address: Option<Address>,
     /// Limit for connecting, and for each reply.
     timeout: Option<Duration>,
-    /// The AUTH command.
-    login: Option<Vec<Vec<u8>>>,
-    /// Whether `REPL RELOGIN` precedes it.
-    is_login_stored: bool,
+    /// A configuration of the client library that contains only the login.
+    login: Builder,
     /// Encrypts the connection.
     tls: Option<Arc<ClientConfig>>,
     cluster: Membership,
@@ -215,21 +213,24 @@ impl<'o> Target<'o> {
             }
             cluster => cluster,
         };
+        let mut login = Client::builder();
+        if let Some(password) = password {
+            login = login.login(options.user.as_deref(), &password);
+        }
         Ok(Target {
             cluster: Membership::new(cluster, warn),
             options,
             tls,
             address: None,
             timeout: options.timeout,
-            login: password.map(|password| login(options, password)),
-            is_login_stored: false,
+            login,
         })
     }
 
     /// The same for a service. After a change of the password, its retries must not lock out its machine.
     pub(super) fn of_service(options: &'o Options) -> Result<Target<'o>, Failure> {
         let mut target = Target::new(options)?;
-        target.is_login_stored = true;
+        target.login = target.login.stored_login();
         Ok(target)
     }
 
@@ -261,7 +262,6 @@ impl<'o> Target<'o> {
             address: None,
             timeout: options.timeout,
             login: self.login.clone(),
-            is_login_stored: self.is_login_stored,
             tls: self.tls.clone(),
             cluster: Membership::new(options.cluster, warn),
         }
@@ -342,18 +342,13 @@ impl<'o> Target<'o> {
             true => format!("[{host}]:{port}"),
             false => format!("{host}:{port}"),
         });
-        let mut builder = Client::builder()
-            .nodes(nodes)
-            .membership(self.cluster.clone());
+        let mut builder = self.login.clone().nodes(nodes);
+        builder = builder.membership(self.cluster.clone());
         if let Some(timeout) = self.timeout {
             builder = builder.connect_timeout(timeout).reply_timeout(timeout);
         }
         if let Some(tls) = &self.tls {
             builder = builder.tls(Arc::clone(tls));
-        }
-        if let Some([_, user @ .., password]) = self.login.as_deref() {
-            let user = user.first().and_then(|user| str::from_utf8(user).ok());
-            builder = builder.login(user, password);
         }
         builder
     }
@@ -396,13 +391,6 @@ fn warn(text: &str) {
     }
 }
 
-/// The AUTH command.
-fn login(options: &Options, password: Vec<u8>) -> Vec<Vec<u8>> {
-    let user = options.user.as_ref().map(|user| user.as_bytes().to_vec());
-    let words = [Some(b"AUTH".to_vec()), user, Some(password)];
-    words.into_iter().flatten().collect()
-}
-
 /// Reads the first line of the file.
 fn read_password(path: &Path) -> io::Result<Vec<u8>> {
     let mut content = Vec::new();
@@ -433,7 +421,6 @@ pub(super) struct Connection {
     lines: Vec<u8>,
     searched: usize,
     buffer: Box<[u8]>,
-    has_logged_in: bool,
     /// Whether the node has reported the tool's cluster, or can report none.
     is_checked: bool,
 }
@@ -465,7 +452,9 @@ impl Connection {
         ready_until: Option<Instant>,
     ) -> Result<Connection, ConnectionError> {
         let mut connection = Connection::connect_to_first(target, interrupt)?;
-        connection.log_in(target)?;
+        if let Some(error) = log_in(&target.login, |request| connection.call_encoded(request))? {
+            return Err(ConnectionError::Rejected("AUTH", error));
+        }
         if let Some(until) = ready_until {
             // Needs all data, and in a cluster a leader.
             let left = until.saturating_duration_since(Instant::now());
@@ -517,7 +506,6 @@ impl Connection {
             lines: Vec::new(),
             searched: 0,
             buffer: vec![0; READ_BYTES].into(),
-            has_logged_in: false,
             is_checked: node.cluster.expected() == identity::Expected::Any,
         };
         connection.check(node)?;
@@ -530,14 +518,7 @@ impl Connection {
         if self.is_checked {
             return Ok(());
         }
-        let call = |request: &[u8]| {
-            self.send_encoded(request)?;
-            self.receive().map(|reply| match reply {
-                Reply::Value(value) => value,
-                Reply::Line(line) | Reply::Json(line) => Value::Bulk(line),
-            })
-        };
-        let answer = Answer::ask(call)?;
+        let answer = Answer::ask(|request| self.call_encoded(request))?;
         let checked = match answer.rejection() {
             Some(error) => Err(Refusal::NotReady(error.to_vec())),
             None => (node.cluster).check(given_nodes(&node.client()), &node.to_string(), &answer),
@@ -556,16 +537,13 @@ impl Connection {
         self.check(target)
     }
 
-    fn log_in(&mut self, target: &Target<'_>) -> Result<(), ConnectionError> {
-        if let Some(login) = target.login.as_ref().filter(|_| !self.has_logged_in) {
-            if target.is_login_stored {
-                // After an error, the login counts like any other.
-                self.call_words(&["REPL", "RELOGIN"])?;
-            }
-            self.call(login)?.checked("AUTH")?;
-        }
-        self.has_logged_in = true;
-        Ok(())
+    /// Sends an encoded command of the handshake, and returns the next reply.
+    fn call_encoded(&mut self, request: &[u8]) -> Result<Value, ConnectionError> {
+        self.send_encoded(request)?;
+        Ok(match self.receive()? {
+            Reply::Value(value) => value,
+            Reply::Line(line) | Reply::Json(line) => Value::Bulk(line),
+        })
     }
 
     /// Accepts replies of any length, and limits the time for sending. No reply may be pending.

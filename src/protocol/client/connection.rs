@@ -32,7 +32,6 @@ pub(super) struct Connection {
     buffer: Box<[u8]>,
     /// Maximum length of a reply.
     reply_bytes_max: usize,
-    has_logged_in: bool,
     /// Whether the node has reported the client's cluster, or can report none.
     is_checked: bool,
     /// Whether the node sends [marks](mark); `None`: it was not asked.
@@ -54,8 +53,11 @@ impl Connection {
     ) -> Result<Connection, Cause> {
         let mut connection = Connection::connect(node, config).map_err(Cause::Connect)?;
         connection.check(node, config, cluster)?;
-        connection.log_in(config, config.reply_timeout)?;
-        Ok(connection)
+        let call = |request: &[u8]| connection.call(request, config.reply_timeout);
+        match log_in(config, call)? {
+            Some(error) => Err(Cause::ErrorReply(error)),
+            None => Ok(connection),
+        }
     }
 
     /// Asks `node` for its cluster id, on a connection of its own.
@@ -63,7 +65,6 @@ impl Connection {
         let config = &mut config.clone();
         if probe == Probe::Brief {
             config.connect_timeout = config.connect_timeout.min(BRIEF_TIMEOUT);
-            config.login = None;
         }
         let connection = Connection::connect(node, config).ok();
         let answer = connection.and_then(|mut it| it.ask(config.connect_timeout).ok());
@@ -101,22 +102,6 @@ impl Connection {
             Some(text) => Err(Cause::ErrorReply(text.to_vec())),
             None => Ok(answer),
         }
-    }
-
-    fn log_in(&mut self, config: &Builder, timeout: Duration) -> Result<(), Cause> {
-        if let Some(login) = config.login.as_ref().filter(|_| !self.has_logged_in) {
-            if config.is_login_stored {
-                // After an error, the login counts like any other.
-                self.call(b"*2\r\n$4\r\nREPL\r\n$7\r\nRELOGIN\r\n", timeout)?;
-            }
-            let mut request = Vec::new();
-            encode_request(login, &mut request);
-            if let Value::Error(text) = self.call(&request, timeout)? {
-                return Err(Cause::ErrorReply(text));
-            }
-        }
-        self.has_logged_in = true;
-        Ok(())
     }
 
     /// Asks the node for marks, unless that was done. Returns the error of a node that must get no script yet.
@@ -201,7 +186,6 @@ impl Connection {
             decoder: Decoder::new(limits),
             buffer: vec![0; READ_BYTES].into(),
             reply_bytes_max,
-            has_logged_in: false,
             is_checked: false,
             has_marks: None,
             is_marked: false,
@@ -268,6 +252,31 @@ impl Connection {
             received += count;
             self.decoder.feed(&self.buffer[..count]);
         }
+    }
+}
+
+/// Authenticates a new connection, if `config` has a password. `call` sends an encoded command and returns its reply.
+/// Returns the error reply of a node that rejects the login.
+///
+/// # Errors
+/// `call` has failed.
+#[doc(hidden)]
+pub fn log_in<E>(
+    config: &Builder,
+    mut call: impl FnMut(&[u8]) -> Result<Value, E>,
+) -> Result<Option<Vec<u8>>, E> {
+    let Some(login) = &config.login else {
+        return Ok(None);
+    };
+    if config.is_login_stored {
+        // After an error reply, the login counts like any other.
+        call(b"*2\r\n$4\r\nREPL\r\n$7\r\nRELOGIN\r\n")?;
+    }
+    let mut request = Vec::new();
+    encode_request(login, &mut request);
+    match call(&request)? {
+        Value::Error(text) => Ok(Some(text)),
+        _ => Ok(None),
     }
 }
 
