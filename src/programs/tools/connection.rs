@@ -134,8 +134,8 @@ pub(super) struct Expected {
 }
 
 impl Expected {
-    pub(super) fn after(args: &[Vec<u8>]) -> Expected {
-        let word = |at: usize| args.get(at).map(|word| word.to_ascii_lowercase());
+    pub(super) fn after<A: AsRef<[u8]>>(args: &[A]) -> Expected {
+        let word = |at: usize| args.get(at).map(|word| word.as_ref().to_ascii_lowercase());
         let name = word(0).unwrap_or_default();
         let format = word(1).filter(|_| name == b"hello");
         Expected {
@@ -310,7 +310,7 @@ impl<'o> Target<'o> {
         let connection = Connection::open(&target, interrupt);
         // HELLO needs no permission, so it adds nothing to the ACL log.
         matches!(
-            connection.and_then(|mut it| it.call_words(&["HELLO"])),
+            connection.and_then(|mut it| it.call(&["HELLO"])),
             Err(ConnectionError::Cause(
                 Cause::Connect(_) | Cause::Timeout(_)
             ))
@@ -326,9 +326,7 @@ impl<'o> Target<'o> {
         let replies = |node: &Target<'_>| {
             let connection =
                 Connection::open(&node.with_default_timeout(CONNECT_TIMEOUT), interrupt);
-            connection
-                .and_then(|mut it| it.call_words(&["HELLO"]))
-                .is_ok()
+            connection.and_then(|mut it| it.call(&["HELLO"])).is_ok()
         };
         let found = self.alternatives().into_iter().find(replies);
         found.unwrap_or_else(|| self.clone())
@@ -456,20 +454,19 @@ impl Connection {
             return Err(ConnectionError::Rejected("AUTH", error));
         }
         if let Some(until) = ready_until {
-            // Needs all data, and in a cluster a leader.
             let left = until.saturating_duration_since(Instant::now());
             connection.timeout = Some(left.max(READY_TIMEOUT_MIN));
-            connection.call(&[b"DBSIZE".to_vec()])?.checked("DBSIZE")?;
+            connection.require_ready()?;
             connection.timeout = target.timeout;
             connection.check(target)?;
         }
         if target.options.db > 0 {
             let db = target.options.db.to_string();
-            connection.call_words(&["SELECT", &db])?.checked("SELECT")?;
+            connection.call(&["SELECT", &db])?.checked("SELECT")?;
         }
         if target.options.json {
             connection
-                .call(&[b"HELLO".to_vec(), b"JSON".to_vec()])?
+                .call(&["HELLO", "JSON"])?
                 .checked("HELLO JSON (--json requires a Marline node)")?;
         }
         Ok(connection)
@@ -576,7 +573,7 @@ impl Connection {
     }
 
     /// Sends a command, and prepares for its reply.
-    pub(super) fn send(&mut self, args: &[Vec<u8>]) -> Result<Expected, ConnectionError> {
+    pub(super) fn send<A: AsRef<[u8]>>(&mut self, args: &[A]) -> Result<Expected, ConnectionError> {
         let mut request = Vec::new();
         encode_request(args, &mut request);
         self.send_encoded(&request)?;
@@ -591,7 +588,7 @@ impl Connection {
     }
 
     /// Sends a command and returns its reply. Push messages are dropped.
-    pub(super) fn call(&mut self, args: &[Vec<u8>]) -> Result<Reply, ConnectionError> {
+    pub(super) fn call<A: AsRef<[u8]>>(&mut self, args: &[A]) -> Result<Reply, ConnectionError> {
         let expected = self.send(args)?;
         loop {
             let reply = self.receive()?;
@@ -601,9 +598,9 @@ impl Connection {
         }
     }
 
-    /// As [`Connection::call`], for a command that is text.
-    pub(super) fn call_words(&mut self, words: &[&str]) -> Result<Reply, ConnectionError> {
-        self.call(&words.iter().map(|&word| word.into()).collect::<Vec<_>>())
+    /// Fails unless the node has loaded its data and, in a cluster, reaches the leaders.
+    pub(super) fn require_ready(&mut self) -> Result<(), ConnectionError> {
+        self.call(&["DBSIZE"])?.checked("DBSIZE").map(drop)
     }
 
     /// Switches to the format of the next reply, if its command changes the format.

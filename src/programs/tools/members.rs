@@ -198,7 +198,7 @@ pub(super) fn value(
     connection: &mut Connection,
     command: &'static str,
 ) -> Result<Value, ConnectionError> {
-    let words: Vec<Vec<u8>> = command.split(' ').map(Into::into).collect();
+    let words: Vec<&str> = command.split(' ').collect();
     match connection.call(&words)?.checked(command)? {
         Reply::Value(value) => Ok(value),
         Reply::Line(_) | Reply::Json(_) => {

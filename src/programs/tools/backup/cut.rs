@@ -17,11 +17,7 @@ pub(in crate::tools) fn ask(
     nodes: &mut [Connection],
     words: &[&str],
 ) -> Result<Vec<String>, ConnectionError> {
-    let args: Vec<Vec<u8>> = ["BACKUP", "CUT"]
-        .iter()
-        .chain(words)
-        .map(|&word| word.into())
-        .collect();
+    let args = [&["BACKUP", "CUT"], words].concat();
     nodes
         .iter_mut()
         .try_for_each(|node| node.send(&args).map(drop))?;

@@ -80,7 +80,7 @@ pub(super) fn store(
 
 fn note_stored(source: &Source<'_>, age: Duration) -> Result<(), ConnectionError> {
     let mut connection = source.open(&source.target.with_default_timeout(LEADER_TIMEOUT))?;
-    let reply = connection.call_words(&["BACKUP", "STORED", "AGE", &age.as_secs().to_string()])?;
+    let reply = connection.call(&["BACKUP", "STORED", "AGE", &age.as_secs().to_string()])?;
     reply.checked("BACKUP STORED").map(drop)
 }
 
@@ -134,8 +134,8 @@ pub(super) struct Leader<'o> {
 
 impl Leader<'_> {
     fn request(&mut self, name: &str) -> Result<(), ConnectionError> {
-        let mut args = words(&["BACKUP", name]);
-        args.extend(self.shards.iter().map(|it| it.to_string().into_bytes()));
+        let mut args = vec!["BACKUP".to_owned(), name.to_owned()];
+        args.extend(self.shards.iter().map(ToString::to_string));
         self.connection.send(&args).map(drop)
     }
 }
@@ -331,7 +331,7 @@ impl Fetch<'_> {
         let mut offset = 0;
         loop {
             let (at, count) = (offset.to_string(), READ_BYTES.to_string());
-            let args = words(&["BACKUP", "READ", name, &at, &count]);
+            let args = ["BACKUP", "READ", name, &at, &count];
             let reply = connection.call(&args)?.checked("BACKUP READ")?;
             let Reply::Value(Value::Bulk(bytes)) = reply else {
                 let message = "unexpected reply to BACKUP READ: it is not a string";
@@ -349,7 +349,7 @@ impl Fetch<'_> {
     /// Removes the backups from the nodes.
     fn clean_up(&mut self) {
         for mut section in self.sections.drain(..) {
-            let args = words(&["BACKUP", "REMOVE", &section.name]);
+            let args = ["BACKUP", "REMOVE", &section.name];
             let removed = section.connection.call(&args);
             if !matches!(removed, Ok(reply) if reply.error().is_none()) {
                 print_leftover(&section.node);
@@ -421,8 +421,4 @@ fn without_leader(missing: &BTreeSet<u16>, errors: &[String]) -> Failure {
 /// A name that no other backup of the node has.
 pub(super) fn unique_name() -> String {
     backup::fetched_name(unix_time().as_secs(), fastrand::u64(..))
-}
-
-pub(super) fn words(words: &[&str]) -> Vec<Vec<u8>> {
-    words.iter().map(|word| word.as_bytes().to_vec()).collect()
 }

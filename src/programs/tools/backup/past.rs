@@ -48,9 +48,7 @@ pub(in crate::tools) fn holders<'o>(source: &Source<'o>) -> Result<Vec<Holder<'o
         true => {
             // A flush is acknowledged before all shards have logged it. DBSIZE waits for them, if it is permitted.
             let target = source.target.with_default_timeout(members::TIMEOUT);
-            _ = source
-                .open(&target)
-                .map(|mut it| it.call_words(&["DBSIZE"]));
+            _ = source.open(&target).map(|mut it| it.call(&["DBSIZE"]));
             let map = members::map(&mut source.open(&source.target)?)?;
             let addresses = map.nodes.into_values().map(|it| it.address);
             addresses.map(|it| source.target.with_address(it)).collect()
@@ -59,7 +57,7 @@ pub(in crate::tools) fn holders<'o>(source: &Source<'o>) -> Result<Vec<Holder<'o
     };
     let ask = |target: &Target<'_>| {
         let mut connection = source.open(&target.with_default_timeout(members::TIMEOUT))?;
-        connection.send(&fetch::words(&["BACKUP", "LIST", "FLUSHES"]))?;
+        connection.send(&["BACKUP", "LIST", "FLUSHES"])?;
         Ok(connection)
     };
     let asked: Vec<Result<Connection, ConnectionError>> = targets.iter().map(ask).collect();
@@ -102,14 +100,12 @@ pub(in crate::tools) fn fetch(
     fetch::with_sections(source, |fetch| {
         let (name, mut nodes) = (fetch::unique_name(), Vec::new());
         for (target, indices) in states {
-            let (mut connection, mut args) = (
-                source.open(&target)?,
-                fetch::words(&["BACKUP", &name, "AT"]),
-            );
+            let mut connection = source.open(&target)?;
+            let mut args = vec!["BACKUP".to_owned(), name.clone(), "AT".to_owned()];
             let numbers = indices
                 .iter()
                 .flat_map(|(&shard, &index)| [shard.into(), index]);
-            args.extend(numbers.map(|it| it.to_string().into_bytes()));
+            args.extend(numbers.map(|it| it.to_string()));
             connection.send(&args)?;
             nodes.push(Leader {
                 target,

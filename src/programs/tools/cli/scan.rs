@@ -17,7 +17,7 @@ pub(in crate::tools) fn run(options: &Options, scan: &Scan) -> Result<i32, Failu
     loop {
         let mut words = vec!["SCAN", &cursor, "COUNT", &count];
         words.extend(scan.pattern.iter().flat_map(|pattern| ["MATCH", pattern]));
-        let page = match connection.call_words(&words)?.checked("SCAN")? {
+        let page = match connection.call(&words)?.checked("SCAN")? {
             Reply::Value(Value::Array(page)) => page.try_into().ok(),
             _ => None,
         };

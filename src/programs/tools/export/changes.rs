@@ -550,7 +550,7 @@ impl<'o> Tail<'_, 'o> {
 
     /// Sends a command, and collects the lines before its reply.
     fn call(&self, connection: &mut Connection, command: &str) -> Result<Reply, ConnectionError> {
-        connection.send(&command.split(' ').map(Into::into).collect::<Vec<_>>())?;
+        connection.send(&command.split(' ').collect::<Vec<_>>())?;
         loop {
             if let Some(reply) = self.collect_line(connection.receive()?) {
                 return Ok(reply);

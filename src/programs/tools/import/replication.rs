@@ -101,7 +101,7 @@ impl<'o> Replication<'o> {
         // Valkey sends no snapshot to a replica whose version lacks one of its types.
         let version = ["REPLCONF", "version", "9.2.0"].as_slice();
         for words in [["PING"].as_slice(), port, abilities, version] {
-            let reply = connection.call_words(words)?;
+            let reply = connection.call(words)?;
             // Servers do not know all of REPLCONF, which they do not need.
             let is_unknown = reply.error().is_some_and(|text| text.starts_with(b"ERR"));
             if words.len() == 1 || !is_unknown {
@@ -456,7 +456,7 @@ impl<'o> Status<'o> {
             None => Connection::open(&self.source, None)?,
         };
         // The default sections, because servers before 7.0 accept only one name.
-        let reply = connection.call_words(&["INFO"])?.checked("INFO")?;
+        let reply = connection.call(&["INFO"])?.checked("INFO")?;
         self.connection = Some(connection);
         let info = match &reply {
             Reply::Value(value) => value.text().unwrap_or_default(),

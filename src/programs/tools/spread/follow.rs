@@ -106,7 +106,7 @@ fn send(connection: &mut Connection, command: &'static str, request: &Move) -> R
     let mut attempt = 1;
     loop {
         match connection
-            .call_words(&words)?
+            .call(&words)?
             .error()
             .map(String::from_utf8_lossy)
         {

@@ -89,7 +89,7 @@ pub(super) fn warnings(
     connection: &mut Connection,
     prefix: &str,
 ) -> Result<Vec<String>, ConnectionError> {
-    let reply = connection.call_words(&["CLUSTER", "PREFIXES", prefix])?;
+    let reply = connection.call(&["CLUSTER", "PREFIXES", prefix])?;
     if let Reply::Value(Value::Array(mut rows)) = reply
         && let Some(Value::Array(fields)) = rows.pop()
     {

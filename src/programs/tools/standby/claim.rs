@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use super::catalog_copy::CatalogCopy;
 use super::lag::LagReports;
 use super::ledger::Ledger;
-use super::site::{Site, require_ready};
+use super::site::Site;
 use crate::catalog::standby::{CLIENT_PREFIX, FENCE_KEY, Handover, Phase, Record};
 use crate::tools::EXIT_OK;
 use crate::tools::connection::Connection;
@@ -330,7 +330,7 @@ impl Keeper for Claim<'_, '_> {
 /// The gate of the link to the standby.
 impl Gate for Claim<'_, '_> {
     fn admit(&self, connection: &mut Connection) -> Result<(), ConnectionError> {
-        require_ready(connection)
+        connection.require_ready()
     }
 
     /// A lost source is no reason to stop: the keys that were collected from it can still be written.

@@ -14,7 +14,7 @@ use std::thread;
 use std::time::Duration;
 
 use super::ledger::{self, Ledger};
-use super::site::{Site, TIMEOUT, require_ready};
+use super::site::{Site, TIMEOUT};
 use crate::catalog::standby::{Handover, Phase, Record};
 use crate::client::cluster_id::ClusterId;
 use crate::client::error::{Cause, ErrorClass, classify};
@@ -160,7 +160,7 @@ fn fence_after_promotion(
 /// Fails unless the source of the record runs with all its shards.
 pub(super) fn reach(source: &Site<'_>, record: &Record) -> Result<(), ConnectionError> {
     let request = |connection: &mut Connection| {
-        require_ready(connection)?;
+        connection.require_ready()?;
         require_source(source, connection, record)
     };
     // A promotion waits only a few seconds for this, and the first nodes may be down.
@@ -204,7 +204,7 @@ fn require_source(
 
 /// Returns when no node of the source executes a write any more.
 fn send_fence(connection: &mut Connection, record: &Record) -> Result<(), ConnectionError> {
-    let reply = connection.call_words(&["REPL", "STANDBY", "FENCE", &record.target])?;
+    let reply = connection.call(&["REPL", "STANDBY", "FENCE", &record.target])?;
     reply.checked(FENCE).map(drop)
 }
 

@@ -86,6 +86,6 @@ fn call(
 ) -> Result<Connection, ConnectionError> {
     let open = || Connection::open(&node.with_default_timeout(members::TIMEOUT), None);
     let mut connection = connection.map_or_else(open, Ok)?;
-    connection.call_words(words)?.checked("REPL STANDBY LAG")?;
+    connection.call(words)?.checked("REPL STANDBY LAG")?;
     Ok(connection)
 }

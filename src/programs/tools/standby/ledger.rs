@@ -96,7 +96,7 @@ impl<'o> Ledger<'o> {
     ) -> Result<bool, Failure> {
         let next = next.map(Record::to_string).unwrap_or_default();
         self.query(|connection| {
-            let reply = connection.call_words(&["REPL", "STANDBY", "SET", &read.text, &next])?;
+            let reply = connection.call(&["REPL", "STANDBY", "SET", &read.text, &next])?;
             if reply
                 .error()
                 .is_some_and(|it| it.starts_with(CHANGED.as_bytes()))
@@ -114,7 +114,7 @@ impl<'o> Ledger<'o> {
         let result = self.query(|connection| {
             let mut numbers = successor;
             numbers.assign(connection)?;
-            let reply = connection.call_words(&["EVAL", TOUCH, "1", FENCE_KEY])?;
+            let reply = connection.call(&["EVAL", TOUCH, "1", FENCE_KEY])?;
             // A promoted cluster may have been fenced in turn, and then rejects all writes.
             let is_fenced = |error: &[u8]| String::from_utf8_lossy(error).contains(SOURCE_FENCED);
             if reply.error().is_some_and(is_fenced) {
@@ -122,7 +122,7 @@ impl<'o> Ledger<'o> {
             }
             reply.checked("the write of the fence")?;
             // The count has no meaning here, but each shard answers only after the fence.
-            connection.call_words(&["WAIT", "0", "0"]).map(drop)
+            connection.call(&["WAIT", "0", "0"]).map(drop)
         });
         self.connection = None;
         result

@@ -72,7 +72,7 @@ impl<'o> Site<'o> {
 
     /// The first node that reaches all shards, with a connection to it. A node that is cut off still accepts those.
     pub(super) fn connect(&self) -> Result<(Target<'o>, Connection), ConnectionError> {
-        self.first_node(TIMEOUT, require_ready)
+        self.first_node(TIMEOUT, Connection::require_ready)
     }
 
     /// The first node on which `request` succeeds, with the connection. `timeout` is the default for each reply.
@@ -118,12 +118,4 @@ impl<'o> Site<'o> {
             Failure::error(format!("cannot identify {}: {reason}", self.all))
         })
     }
-}
-
-/// Fails unless the node has loaded its data and reaches the leaders.
-pub(super) fn require_ready(connection: &mut Connection) -> Result<(), ConnectionError> {
-    connection
-        .call_words(&["DBSIZE"])?
-        .checked("DBSIZE")
-        .map(drop)
 }

@@ -21,7 +21,7 @@ impl DataId {
             return Ok(Some(DataId::Cluster(map.cluster.to_string())));
         }
         // A node reports another id until it has loaded its data.
-        optional(connection.call_words(&["DBSIZE"])?.checked("DBSIZE"))?;
+        optional(connection.call(&["DBSIZE"])?.checked("DBSIZE"))?;
         Ok(optional(members::text(connection, "SENTINEL MYID"))?.map(DataId::Node))
     }
 

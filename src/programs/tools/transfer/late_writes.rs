@@ -44,14 +44,14 @@ impl ConnectionNumbers {
     ) -> Result<(), ConnectionError> {
         // Unlike a balancer, a tool need not know a command to handle the loss of its reply.
         let announcement = ["REPL", "COMMANDS", &u32::MAX.to_string()];
-        let mut reply = connection.call_words(&announcement)?;
+        let mut reply = connection.call(&announcement)?;
         if reply
             .error()
             .is_some_and(|it| it.starts_with(BEHIND_BALANCER))
         {
             // The balancer sends this command itself first, so the node rejects the second one.
-            connection.call_words(&["REPL", "RAW"])?;
-            reply = connection.call_words(&announcement)?;
+            connection.call(&["REPL", "RAW"])?;
+            reply = connection.call(&announcement)?;
         }
         if reply.error().is_some() {
             return Ok(());
@@ -60,7 +60,7 @@ impl ConnectionNumbers {
         let guard = format!("{}:{}", self.session, self.next);
         self.next += 1;
         connection
-            .call_words(&["REPL", "GUARD", &guard])?
+            .call(&["REPL", "GUARD", &guard])?
             .checked("REPL GUARD")?;
         if !earlier.is_empty() {
             let fence = [

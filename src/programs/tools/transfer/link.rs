@@ -395,11 +395,11 @@ impl<'o> Link<'o> {
             .try_for_each(|(db, _)| self.select(connection, *db))?;
         if let Some(key) = self.fence_key {
             if std::mem::take(&mut self.db) != 0 {
-                connection.call_words(&["SELECT", "0"])?.checked("SELECT")?;
+                connection.call(&["SELECT", "0"])?.checked("SELECT")?;
             }
-            connection.call_words(&["WATCH", key])?.checked("WATCH")?;
+            connection.call(&["WATCH", key])?.checked("WATCH")?;
         }
-        connection.call_words(&["MULTI"])?.checked("MULTI")?;
+        connection.call(&["MULTI"])?.checked("MULTI")?;
         let mut is_own = Vec::new();
         for window in batch.commands.chunks(WINDOW_COMMANDS) {
             let (mut bytes, before) = (Vec::new(), is_own.len());
@@ -415,7 +415,7 @@ impl<'o> Link<'o> {
             (before..is_own.len())
                 .try_for_each(|_| connection.receive()?.checked("a command").map(drop))?;
         }
-        match connection.call_words(&["EXEC"])?.checked("EXEC")? {
+        match connection.call(&["EXEC"])?.checked("EXEC")? {
             Reply::Value(Value::Array(replies)) if replies.len() == is_own.len() => Ok(replies
                 .into_iter()
                 .zip(is_own)
@@ -506,7 +506,7 @@ impl<'o> Link<'o> {
             return Ok(None);
         }
         let mut connection = Connection::open(&target.unchecked(), None)?;
-        connection.call_words(&["DBSIZE"])?.checked("DBSIZE")?;
+        connection.require_ready()?;
         let keyspace = members::text(&mut connection, "INFO KEYSPACE")?;
         // A member of a cluster lists only the keys of its own replicas.
         let id = members::text(&mut connection, "CLUSTER ID").ok();
@@ -534,7 +534,7 @@ impl<'o> Link<'o> {
         }
         if let Some(name) = &self.name {
             close_clients(&mut connection, name)?;
-            let reply = connection.call_words(&["CLIENT", "SETNAME", name])?;
+            let reply = connection.call(&["CLIENT", "SETNAME", name])?;
             if self.fence_key.is_some() {
                 reply.checked("CLIENT SETNAME")?;
             }
@@ -545,7 +545,7 @@ impl<'o> Link<'o> {
 
     fn select(&mut self, connection: &mut Connection, db: u8) -> Result<(), ConnectionError> {
         if self.databases & 1 << db == 0 {
-            let reply = connection.call_words(&["SELECT", &db.to_string()])?;
+            let reply = connection.call(&["SELECT", &db.to_string()])?;
             reply.checked("SELECT")?;
             self.db = db;
             self.databases |= 1 << db;
@@ -614,14 +614,14 @@ impl<'o> Link<'o> {
 
 /// Closes the connections with this name on the server.
 fn close_clients(connection: &mut Connection, name: &str) -> Result<(), ConnectionError> {
-    let Reply::Value(list) = connection.call_words(&["CLIENT", "LIST"])? else {
+    let Reply::Value(list) = connection.call(&["CLIENT", "LIST"])? else {
         return Ok(());
     };
     let name = format!(" name={name} ");
     let lines = list.text().unwrap_or_default().lines();
     for line in lines.filter(|line| line.contains(&name)) {
         if let Some(id) = line.split(' ').find_map(|word| word.strip_prefix("id=")) {
-            connection.call_words(&["CLIENT", "KILL", "ID", id])?;
+            connection.call(&["CLIENT", "KILL", "ID", id])?;
         }
     }
     Ok(())
