@@ -45,6 +45,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout of the last check whether the node is ready.
 const READY_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 pub(super) const WAKE_INTERVAL: Duration = Duration::from_millis(100);
+/// Default time for which commands are sent again while none succeeds.
+pub(super) const RETRY_TIME: Duration = Duration::from_secs(60);
 const READ_BYTES: usize = 64 * 1024;
 const LINE_BYTES_MAX: usize = 1 << 30;
 /// Replaces the limits of strings and lines in a connection that copies values: a line of `REPL TAIL` quotes one.
@@ -245,6 +247,11 @@ impl<'o> Target<'o> {
     /// The value of `--timeout`.
     pub(super) fn given_timeout(&self) -> Option<Duration> {
         self.options.timeout
+    }
+
+    /// How long a tool that copies data retries while no attempt succeeds.
+    pub(super) fn retry_time(&self) -> Duration {
+        self.options.timeout.unwrap_or(RETRY_TIME)
     }
 
     /// Another node, with the same timeout and credentials.

@@ -25,7 +25,7 @@ use crate::tools::failure::ConnectionError;
 use crate::tools::failure::Failure;
 use crate::tools::members::{self, Replica};
 use crate::tools::transfer::data_id::DataId;
-use crate::tools::transfer::link::{Gate, REPLY_TIMEOUT, RETRY_PAUSE, RETRY_TIME};
+use crate::tools::transfer::link::{Gate, REPLY_TIMEOUT, RETRY_PAUSE};
 use crate::tools::transfer::reader::Name;
 use crate::topology::map::{META, Map};
 use crate::wire::decode::Value;
@@ -339,7 +339,7 @@ impl<'o> Changes<'o> {
             let Err(error) = tail.follow(&node, &mut nodes) else {
                 return;
             };
-            let is_over = tail.confirmed_at.elapsed() >= node.given_timeout().unwrap_or(RETRY_TIME);
+            let is_over = tail.confirmed_at.elapsed() >= node.retry_time();
             strangers += usize::from(error.is_foreign());
             let is_replaced = !self.outwaits_strangers && strangers > nodes.len() / 2;
             if is_over || is_replaced || !error.is_temporary() {

@@ -24,7 +24,7 @@ use crate::tools::Tool;
 use crate::tools::connection::Target;
 use crate::tools::failure::Failure;
 use crate::tools::output::{Progress, counted};
-use crate::tools::transfer::link::{RETRY_PAUSE, RETRY_TIME};
+use crate::tools::transfer::link::RETRY_PAUSE;
 use crate::wire::number::parse_u64;
 use crate::wire::request::OwnedArgs;
 
@@ -169,7 +169,7 @@ impl<'f, 'o> Follower<'f, 'o> {
             }
             if let Some(since) = interrupted_at.filter(|_| until.is_none()) {
                 until = self.measure();
-                if until.is_none() && since.elapsed() >= self.patience() {
+                if until.is_none() && since.elapsed() >= self.source.retry_time() {
                     let reason = "does not report its offset, or has lost its master: later writes may be missing";
                     return Err(Failure::error(format!("{} {reason}", self.source)).into());
                 }
@@ -182,11 +182,6 @@ impl<'f, 'o> Follower<'f, 'o> {
                 return Ok(End::Interrupt);
             }
         }
-    }
-
-    /// How long to try to reach the source.
-    fn patience(&self) -> Duration {
-        self.source.given_timeout().unwrap_or(RETRY_TIME)
     }
 
     /// Executes all complete commands that have arrived.
@@ -238,7 +233,7 @@ impl<'f, 'o> Follower<'f, 'o> {
             .fetch_failed_at
             .get_or_insert_with(Instant::now)
             .elapsed()
-            >= self.patience()
+            >= self.source.retry_time()
         {
             let reason = "does not return changed keys: it accepts no connection, is not ready, or has lost its master";
             return Err(Failure::error(format!("{} {reason}", self.source)).into());
@@ -344,7 +339,7 @@ impl<'f, 'o> Follower<'f, 'o> {
                 }
                 Err(error) => error,
             };
-            if begun.elapsed() >= self.patience() {
+            if begun.elapsed() >= self.source.retry_time() {
                 let message = format!("{}\nIts last writes may be missing.", error.message(source));
                 return Err(Failure::Exit(error.exit_code(), message).into());
             }

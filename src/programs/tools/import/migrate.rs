@@ -28,7 +28,7 @@ use crate::tools::options::{Copying, Migration, Options};
 use crate::tools::output::{Progress, counted, print_error, print_warning, progress_bar};
 use crate::tools::transfer::conflicts::is_conflict;
 use crate::tools::transfer::indexes;
-use crate::tools::transfer::link::{Link, REPLY_TIMEOUT, RETRY_PAUSE, RETRY_TIME};
+use crate::tools::transfer::link::{Link, REPLY_TIMEOUT, RETRY_PAUSE};
 use crate::tools::transfer::losses::{self, Losses};
 use crate::tools::transfer::slots::Slots;
 use crate::tools::transfer::verify::Verifier;
@@ -343,7 +343,7 @@ impl<'o> Migrator<'_, 'o> {
         loop {
             thread::sleep(RETRY_PAUSE);
             let result = Replication::open(self.source);
-            let is_over = begun.elapsed() >= self.source.given_timeout().unwrap_or(RETRY_TIME);
+            let is_over = begun.elapsed() >= self.source.retry_time();
             if result.is_ok() || is_over || self.control.interrupt.load(Ordering::Relaxed) {
                 return result;
             }

@@ -21,7 +21,7 @@ use crate::tools::export::mirror;
 use crate::tools::failure::{ConnectionError, Failure};
 use crate::tools::options::standby::Serving;
 use crate::tools::transfer::late_writes::ConnectionNumbers;
-use crate::tools::transfer::link::{Gate, Link, RETRY_PAUSE, RETRY_TIME};
+use crate::tools::transfer::link::{Gate, Link, RETRY_PAUSE};
 use crate::tools::transfer::reader::Name;
 
 const LOST_INDEX: &str =
@@ -267,7 +267,7 @@ impl Keeper for Claim<'_, '_> {
     fn before_writing(&self, names: &mut dyn Iterator<Item = &Name>) -> Result<(), Failure> {
         self.changes.cover(names)?;
         let raises = self.changes.raises();
-        let timeout = self.changes.nodes[0].given_timeout().unwrap_or(RETRY_TIME);
+        let timeout = self.changes.nodes[0].retry_time();
         let begun = Instant::now();
         while self.stored_raises.load(Ordering::SeqCst) < raises {
             if let Err(failure) = self.report(&self.id) {

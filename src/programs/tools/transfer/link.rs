@@ -23,8 +23,6 @@ use crate::wire::encode::encode_request;
 
 /// Default timeout of each reply.
 pub(in crate::tools) const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
-/// Default time for which commands are sent again while none succeeds.
-pub(in crate::tools) const RETRY_TIME: Duration = Duration::from_secs(60);
 pub(in crate::tools) const RETRY_PAUSE: Duration = Duration::from_millis(200);
 const WINDOW_BYTES: usize = 256 * 1024;
 const WINDOW_COMMANDS: usize = 1000;
@@ -462,8 +460,7 @@ impl<'o> Link<'o> {
         let Some((error, since)) = &self.failing else {
             return Ok(());
         };
-        if since.elapsed() >= self.targets[0].given_timeout().unwrap_or(RETRY_TIME)
-            || self.gate.is_some_and(Gate::is_closed)
+        if since.elapsed() >= self.targets[0].retry_time() || self.gate.is_some_and(Gate::is_closed)
         {
             return Err(self.failure(error));
         }

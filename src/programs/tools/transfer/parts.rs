@@ -5,8 +5,9 @@
 
 use std::time::Instant;
 
-use super::link::{Batch, Link, RETRY_TIME};
+use super::link::{Batch, Link};
 use crate::slot;
+use crate::tools::connection::RETRY_TIME;
 use crate::tools::failure::Failure;
 use crate::wire::decode::Value as Reply;
 use crate::wire::rdb::value::{ELEMENT_BYTES, Id, Stream, Value};
