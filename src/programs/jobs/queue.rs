@@ -25,7 +25,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -33,6 +33,7 @@ use super::job::{Job, JobId, Owner};
 use super::replies::{
     Entry, contains, entries, entry_of, fields, is_temporary, is_temporary_reply, lossy, number,
 };
+use super::retry::{self, RETRY_PAUSE};
 use super::scripts;
 use crate::client::Client;
 use crate::client::builder::Builder;
@@ -56,8 +57,6 @@ const KEPT_SECONDS: &str = "604800";
 const DELIVERED_KEPT_SECONDS: &str = "86400";
 /// A consumer without a task that was silent for this time belongs to a worker that has ended.
 const CONSUMER_IDLE_MAX: Duration = Duration::from_secs(3600);
-/// Pause after an error of the cluster.
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// How often a program that fails is tried.
 const ATTEMPTS_MAX: &str = "4";
 
@@ -170,15 +169,10 @@ impl Queue {
         config: &Builder,
         stop: &Arc<AtomicBool>,
     ) -> Result<Queue, Error> {
-        loop {
-            match Queue::open(config, stop, Duration::MAX) {
-                Err(error) if is_temporary(&error) && !stop.load(Ordering::Relaxed) => {
-                    log::info!("waiting for the cluster: {error}");
-                    thread::sleep(RETRY_PAUSE);
-                }
-                result => return result,
-            }
-        }
+        let open = || Queue::open(config, stop, Duration::MAX);
+        retry::repeat(stop, Duration::MAX, open, |error, _| {
+            log::info!("waiting for the cluster: {error}");
+        })
     }
 
     /// Executes a command that may be executed twice, until there is a reply.
@@ -188,24 +182,12 @@ impl Queue {
 
     /// Repeats `attempt` while the cluster does not answer.
     fn repeat<T>(&mut self, attempt: impl Fn(&mut Client) -> Result<T, Error>) -> Result<T, Error> {
-        let mut begun = None;
-        loop {
-            let error = match attempt(&mut self.client) {
-                Ok(value) => return Ok(value),
-                Err(error) => error,
-            };
-            if !is_temporary(&error) || self.stop.load(Ordering::Relaxed) {
-                return Err(error);
-            }
-            let begun = *begun.get_or_insert_with(|| {
+        let attempt = || attempt(&mut self.client);
+        retry::repeat(&self.stop, self.patience, attempt, |error, is_first| {
+            if is_first {
                 log::info!("waiting for the cluster: {error}");
-                Instant::now()
-            });
-            if begun.elapsed() >= self.patience {
-                return Err(error);
             }
-            thread::sleep(RETRY_PAUSE);
-        }
+        })
     }
 
     /// The position of the first of these keys that cannot be read as a string.

@@ -1,4 +1,4 @@
-//! A client that repeats commands until the cluster has executed them.
+//! The retry loop of jobs and workers, and a client that repeats commands until the cluster has executed them.
 //!
 //! Every command must be one that can be executed twice. Scripts compare the state that their caller knows with the
 //! stored one: so an attempt with an unknown outcome, after a lost connection or leader, is followed by another one,
@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::replies::is_temporary;
 use super::scripts;
@@ -18,7 +18,32 @@ use crate::slot;
 use crate::wire::decode::Value;
 
 /// Pause between two attempts.
-const PAUSE: Duration = Duration::from_millis(200);
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// Repeats `attempt` after each [temporary](is_temporary) error, also if its outcome is unknown. `report` receives each
+/// of these errors, and whether it is the first.
+///
+/// # Errors
+/// The error is not temporary, `stop` is set, or `patience` has passed since the first error.
+pub(super) fn repeat<T>(
+    stop: &AtomicBool,
+    patience: Duration,
+    mut attempt: impl FnMut() -> Result<T, Error>,
+    mut report: impl FnMut(&Error, bool),
+) -> Result<T, Error> {
+    let mut failing_since = None;
+    loop {
+        let error = match attempt() {
+            Err(error) if is_temporary(&error) && !stop.load(Ordering::Relaxed) => error,
+            result => return result,
+        };
+        report(&error, failing_since.is_none());
+        if failing_since.get_or_insert_with(Instant::now).elapsed() >= patience {
+            return Err(error);
+        }
+        thread::sleep(RETRY_PAUSE);
+    }
+}
 
 /// A client that waits until the cluster is reachable and accepts writes.
 #[derive(Debug)]
@@ -56,34 +81,24 @@ impl RetryingClient {
     /// # Errors
     /// The cluster rejects the command, or it is not available and `stop` is set.
     pub(super) fn call<A: AsRef<[u8]>>(&mut self, args: &[A]) -> Result<Value, Error> {
-        let mut is_waiting = false;
-        loop {
-            let error = match self.attempt(args) {
-                Ok(value) => {
-                    if is_waiting {
-                        log::info!("the cluster is available again");
-                    }
-                    return Ok(value);
-                }
-                Err(error) => error,
+        let attempt = || {
+            let client = match self.client.take() {
+                Some(client) => client,
+                None => self.config.clone().connect()?,
             };
-            if !is_temporary(&error) || self.stop.load(Ordering::Relaxed) {
-                return Err(error);
-            }
-            if !is_waiting {
+            self.client.insert(client).call(args)
+        };
+        let mut has_waited = false;
+        let reply = repeat(&self.stop, Duration::MAX, attempt, |error, is_first| {
+            has_waited = true;
+            if is_first {
                 log::warn!("waiting for the cluster: {error}");
             }
-            is_waiting = true;
-            thread::sleep(PAUSE);
+        })?;
+        if has_waited {
+            log::info!("the cluster is available again");
         }
-    }
-
-    fn attempt<A: AsRef<[u8]>>(&mut self, args: &[A]) -> Result<Value, Error> {
-        let client = match self.client.take() {
-            Some(client) => client,
-            None => self.config.clone().connect()?,
-        };
-        self.client.insert(client).call(args)
+        Ok(reply)
     }
 }
 
