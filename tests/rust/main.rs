@@ -10,6 +10,7 @@ mod layers;
 mod loan_model;
 mod manual;
 mod node;
+mod node_process;
 mod releases;
 #[path = "../sim/scripted/mod.rs"]
 mod scripted;

@@ -11,7 +11,7 @@ use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -37,6 +37,7 @@ use marline::store::database::Store;
 use simulation::disk::SimDisk;
 
 use super::{document, files, pages};
+use crate::node_process::{BINARY, NodeProcess};
 
 /// How long a line is waited for. Only a wrong transcript takes that long.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
@@ -89,18 +90,8 @@ impl Server {
 struct OnDisk {
     home: PathBuf,
     is_encrypted: bool,
-    process: Process,
+    process: NodeProcess,
     address: SocketAddr,
-}
-
-/// Killed when dropped.
-struct Process(Child);
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
 }
 
 impl OnDisk {
@@ -116,46 +107,27 @@ impl OnDisk {
         }
     }
 
-    /// Starts a process and reads its log until it is ready.
-    fn launch(home: &Path, is_encrypted: bool) -> (Process, SocketAddr) {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_marline"));
-        command
-            .args(["--port", "0", "--data"])
-            .arg(home.join("data"));
+    /// Starts a process and waits until it has loaded its data.
+    fn launch(home: &Path, is_encrypted: bool) -> (NodeProcess, SocketAddr) {
+        let mut command = Command::new(BINARY);
+        command.arg("--data").arg(home.join("data"));
         if is_encrypted {
             command.arg("--encryption-keys").arg(home.join("keys"));
         }
-        let command = command.env("MARLINE_LOG", "info").stderr(Stdio::piped());
-        let mut process = Process(command.spawn().unwrap());
-        let mut log = BufReader::new(process.0.stderr.take().unwrap());
-        let (mut address, mut output) = (None, String::new());
-        loop {
-            let mut line = String::new();
-            assert!(
-                log.read_line(&mut line).unwrap() > 0,
-                "the server ended: {output}"
-            );
-            output.push_str(&line);
-            if let Some((_, rest)) = line.split_once(" listens on ") {
-                address = rest.split(' ').next().and_then(|text| text.parse().ok());
-            } else if line.contains("ready: ") {
-                process.0.stderr = Some(log.into_inner());
-                return (process, address.unwrap());
-            }
-        }
+        let (mut process, address) = NodeProcess::listen(&mut command, "info");
+        process.wait_until_loaded();
+        (process, address)
     }
 
     fn restart(&mut self) {
-        let _ = self.process.0.kill();
-        let _ = self.process.0.wait();
+        self.process.kill();
         (self.process, self.address) = OnDisk::launch(&self.home, self.is_encrypted);
     }
 }
 
 impl Drop for OnDisk {
     fn drop(&mut self) {
-        let _ = self.process.0.kill();
-        let _ = self.process.0.wait();
+        self.process.kill();
         let _ = fs::remove_dir_all(&self.home);
     }
 }

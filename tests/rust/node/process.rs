@@ -5,17 +5,15 @@ use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
-use std::process::{Child, ChildStderr, Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use crate::node_process::{BINARY, NodeProcess};
 
-/// A running node, killed when dropped.
+/// A node with a data directory. Both are removed on drop.
 struct Server {
-    process: Child,
+    process: NodeProcess,
     address: SocketAddr,
-    log: BufReader<ChildStderr>,
     home: PathBuf,
 }
 
@@ -24,29 +22,16 @@ impl Server {
     fn start(name: &str, before: &str, log_level: &str) -> Server {
         let home = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(name);
         let _ = fs::remove_dir_all(&home);
-        let mut process = Command::new("sh")
+        let mut command = Command::new("sh");
+        command
             .args(["-c", &format!("{before}; exec \"$0\" \"$@\"")])
-            .arg(env!("CARGO_BIN_EXE_marline"))
-            .args(["--port", "0", "--data"])
-            .arg(&home)
-            .env("MARLINE_LOG", log_level)
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let mut log = BufReader::new(process.stderr.take().unwrap());
-        let (mut address, mut line) = (None, String::new());
-        while !line.contains("ready: ") {
-            line.clear();
-            assert!(log.read_line(&mut line).unwrap() > 0, "the node has ended");
-            if let Some((_, rest)) = line.split_once(" listens on ") {
-                address = rest.split(' ').next().map(|text| text.parse().unwrap());
-            }
-        }
-        let address = address.unwrap();
+            .args([BINARY, "--data"])
+            .arg(&home);
+        let (mut process, address) = NodeProcess::listen(&mut command, log_level);
+        process.wait_until_loaded();
         Server {
             process,
             address,
-            log,
             home,
         }
     }
@@ -62,8 +47,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+        self.process.kill();
         let _ = fs::remove_dir_all(&self.home);
     }
 }
@@ -105,15 +89,12 @@ fn a_node_whose_log_is_not_read_goes_on() {
         let mut replies = BufReader::new(&client).lines().take(1_000);
         assert!(replies.all(|reply| reply.unwrap().starts_with("-ERR")));
     }
-    let id = Pid::from_raw(server.process.id().try_into().unwrap());
-    kill(id, Signal::SIGTERM).unwrap();
-    let mut log = String::new();
-    server.log.read_to_string(&mut log).unwrap();
+    let (status, log) = server.process.terminate();
     assert!(log.contains(" log lines were dropped because stderr was not read\n"));
     assert!(
         log.trim_end().ends_with("stopped"),
         "{}",
         &log[log.len() - 200..]
     );
-    assert!(server.process.wait().unwrap().success());
+    assert!(status.success());
 }

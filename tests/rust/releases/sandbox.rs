@@ -5,9 +5,11 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
+
+use crate::node_process::{BINARY, NodeProcess};
 
 pub(super) const RELEASES: [&str; 4] = ["4606e55", "1480b58", "9b8fac1", "604173a"];
 /// Only a test that fails waits so long.
@@ -100,7 +102,7 @@ impl Sandbox {
 
     /// The binary with the words of `line`, of which `MARLINE_NAME=value` are variables.
     fn command(&self, line: &str) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_marline"));
+        let mut command = Command::new(BINARY);
         command
             .current_dir(&self.root)
             .env_clear()
@@ -143,8 +145,9 @@ impl Sandbox {
         let mut command = self.command(&format!(
             "--bind {host} --port {port} --http-port {http} {options}"
         ));
+        command.stderr(self.write(&name, b""));
         Node {
-            process: command.stderr(self.write(&name, b"")).spawn().unwrap(),
+            process: NodeProcess::spawn(&mut command),
             address: format!("{host}:{port}"),
             http: format!("{host}:{http}"),
             log: self.path(&name),
@@ -159,10 +162,8 @@ impl Sandbox {
     /// The log of a node that must not start.
     pub(super) fn failed_start(&self, options: &str) -> String {
         let mut node = self.launch(&new_address(), options);
-        eventually("the node exits", || {
-            node.process.try_wait().unwrap().is_some()
-        });
-        assert!(!node.process.wait().unwrap().success());
+        eventually("the node exits", || node.process.exit_status().is_some());
+        assert!(!node.process.exit_status().unwrap().success());
         node.log()
     }
 
@@ -207,18 +208,18 @@ impl Drop for Sandbox {
     }
 }
 
-/// A process, which is killed when it is dropped.
+/// A node in a sandbox. If the test fails, its log is printed.
 pub(super) struct Node {
     pub(super) address: String,
     http: String,
-    process: Child,
+    process: NodeProcess,
     log: PathBuf,
 }
 
 impl Node {
     fn wait_for(mut self, command: &str, text: &str) -> Node {
         eventually(text, || {
-            assert_eq!(self.process.try_wait().unwrap(), None);
+            assert_eq!(self.process.exit_status(), None);
             let reply = exchange(&self.address, &format!("{command}\nQUIT\n"));
             String::from_utf8_lossy(&reply.unwrap_or_default()).contains(text)
         });
@@ -244,8 +245,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+        self.process.kill();
         if std::thread::panicking() {
             eprintln!("log of {}:\n{}", self.address, self.log());
         }

@@ -9,7 +9,7 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -20,47 +20,27 @@ use marline::client::error::{Cause, Error};
 use marline::wire::decode::Value;
 use socket2::{Domain, Socket, Type};
 
+use crate::node_process::{BINARY, NodeProcess};
+
 /// Upper limit for every call in these tests.
 const LONG: Duration = Duration::from_secs(60);
 
 /// The usual reply of a scripted server to `CLUSTER ID`.
 const ID: &str = "$16\r\n00c0ffee00c0ffee\r\n";
 
-/// A node in a process of its own, killed when dropped.
+/// A real node without a data directory.
 struct Node {
-    process: Child,
+    process: NodeProcess,
     address: String,
 }
 
 impl Node {
     fn start() -> Node {
-        let mut process = Command::new(env!("CARGO_BIN_EXE_marline"))
-            .args(["--port", "0", "--data", "none"])
-            .env("MARLINE_LOG", "info")
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let mut log = BufReader::new(process.stderr.take().unwrap());
-        let mut line = String::new();
-        while !line.contains(" listens on ") {
-            line.clear();
-            assert!(log.read_line(&mut line).unwrap() > 0, "the node has ended");
-        }
-        process.stderr = Some(log.into_inner());
-        let (_, rest) = line.split_once(" listens on ").unwrap();
-        let address = rest.split(' ').next().unwrap().to_owned();
+        let mut command = Command::new(BINARY);
+        command.args(["--data", "none"]);
+        let (process, address) = NodeProcess::listen(&mut command, "info");
+        let address = address.to_string();
         Node { process, address }
-    }
-
-    fn kill(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        self.kill();
     }
 }
 
@@ -283,12 +263,12 @@ fn the_client_continues_with_the_next_node_when_one_dies() {
         .unwrap();
     assert_eq!(client.incr("n").unwrap(), 1);
     assert_eq!(client.node(), nodes[0]);
-    first.kill();
+    first.process.kill();
     // The kernel may report the closed connection only after the command is sent. A read-only command is then repeated.
     assert_eq!(client.get("n").unwrap(), None);
     assert_eq!(client.incr("n").unwrap(), 1);
     assert_eq!(client.node(), nodes[1]);
-    second.kill();
+    second.process.kill();
     assert!(matches!(not_applied(client.get("n")), Cause::Connect(_)));
     let begun = Instant::now();
     let error = client.incr("n").unwrap_err().to_string();
@@ -321,7 +301,7 @@ fn the_client_sends_nothing_to_a_node_of_another_cluster() {
     let mut named = two.clone().cluster_id(expected).connect().unwrap();
     assert_eq!(named.incr("n").unwrap(), 2);
 
-    node.kill();
+    node.process.kill();
     let found = "0badcafe0badcafe".parse().ok();
     assert_eq!(
         wrong_cluster(client.get("n")),

@@ -6,24 +6,16 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream, UdpSocket};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
+
+use crate::node_process::{BINARY, NodeProcess};
 
 /// Timeout for every line and condition.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 /// Ports below those of outgoing connections, which could take the port of a node that has not started yet.
 const PORTS: Range<u16> = 10_200..31_500;
-
-/// A process, killed when dropped.
-pub(crate) struct Process(Child);
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
 
 pub(crate) struct Client {
     stream: BufReader<TcpStream>,
@@ -72,7 +64,7 @@ pub(crate) struct Cluster {
     home: PathBuf,
     shards: u16,
     pub(crate) addresses: Vec<SocketAddr>,
-    pub(crate) nodes: Vec<Option<Process>>,
+    pub(crate) nodes: Vec<Option<NodeProcess>>,
     pub(crate) clients: BTreeMap<String, Client>,
     _reservations: Vec<Vec<UdpSocket>>,
 }
@@ -110,17 +102,17 @@ impl Cluster {
         cluster
     }
 
-    fn launch(&self, node: usize) -> Process {
+    fn launch(&self, node: usize) -> NodeProcess {
         let list: Vec<String> = self.addresses.iter().map(ToString::to_string).collect();
-        let child = Command::new(env!("CARGO_BIN_EXE_marline"))
+        let mut command = Command::new(BINARY);
+        command
             .args(["--port", &self.addresses[node].port().to_string()])
             .arg("--data")
             .arg(self.home.join(node.to_string()))
             .args(["--cluster", &list.join(",")])
             .args(["--shards", &self.shards.to_string()])
-            .stderr(Stdio::null())
-            .spawn();
-        Process(child.unwrap())
+            .stderr(Stdio::null());
+        NodeProcess::spawn(&mut command)
     }
 
     /// Waits until every running node can reach every shard.
