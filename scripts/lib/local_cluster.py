@@ -1,4 +1,7 @@
-"""A cluster of Marline nodes on this machine, whose processes outlive this one: for scripts/cluster and its demo.
+"""A cluster of Marline nodes on this machine, whose processes outlive this one.
+
+scripts/cluster, scripts/optimise and scripts/screenshot use it. It imports nothing from tests/support, because the
+image is built without that package. Tests and benchmarks have their own cluster there.
 
 The file `members` in the cluster's directory has a line for each node that there has been: its address, and how it
 became a member (`bootstrap`, `join`), or `left`. The number of the line is the number of the node. A node's directory

@@ -1,4 +1,8 @@
-"""Marline clusters on this machine, for tests and benchmarks."""
+"""Marline clusters on this machine, for tests and benchmarks.
+
+The nodes are children of the test, with reserved ports and temporary directories, and a node that exits by itself fails
+the test. scripts/lib/local_cluster.py is the cluster for users, whose nodes outlive the command that starts them.
+"""
 
 import binascii
 import contextlib
