@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use super::files::{self, Decoding, FileRange};
 use super::job::JobId;
-use super::queue::Queue;
+use super::queue::{Queue, Unreadable};
 use crate::wire::decode::{Decoder, Limits, Value};
 use crate::wire::encode::encode_request;
 
@@ -188,7 +188,7 @@ fn require_only_strings(
     others.retain(|key| strings.binary_search(key).is_err());
     // Strings that were created between the two scans are among them.
     for keys in others.chunks(KEYS_MAX) {
-        let found = queue.find_other_type(keys);
+        let found = queue.find_other_type(keys, Unreadable::Fails);
         if let Some(at) = found.map_err(|error| error.to_string())? {
             let key = String::from_utf8_lossy(&keys[at]);
             return Err(format!(

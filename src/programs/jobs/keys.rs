@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use super::Failure;
-use super::queue::Queue;
+use super::queue::{Queue, Unreadable};
 use crate::client::builder::Builder;
 use crate::text::BYTE_ORDER_MARK;
 
@@ -54,7 +54,7 @@ impl KeyWriter {
             .peekable();
         while keys.peek().is_some() {
             let keys = Vec::from_iter(keys.by_ref().take(KEYS_MAX));
-            if let Some(at) = self.queue.find_other_type(&keys)? {
+            if let Some(at) = self.queue.find_other_type(&keys, Unreadable::Passes)? {
                 return Err(Failure::error(format!(
                     "--into would replace the key '{}', which is not a string, so no key was stored: delete it, or \
                      choose another prefix",

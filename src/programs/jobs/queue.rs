@@ -60,6 +60,15 @@ const CONSUMER_IDLE_MAX: Duration = Duration::from_secs(3600);
 /// How often a program that fails is tried.
 const ATTEMPTS_MAX: &str = "4";
 
+/// What [`Queue::find_other_type`] does with a key that the user may not read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Unreadable {
+    /// It counts as a string: the user may still be allowed to set it.
+    Passes,
+    /// It is an error.
+    Fails,
+}
+
 fn tasks_key(program: &str) -> String {
     format!("marline:tasks:{{{program}}}")
 }
@@ -190,25 +199,37 @@ impl Queue {
         })
     }
 
-    /// The position of the first of these keys that cannot be read as a string.
-    pub(super) fn find_other_type(&mut self, keys: &[Vec<u8>]) -> Result<Option<usize>, Error> {
+    /// The position of the first of these keys that has another type than a string.
+    pub(super) fn find_other_type(
+        &mut self,
+        keys: &[Vec<u8>],
+        unreadable: Unreadable,
+    ) -> Result<Option<usize>, Error> {
         self.repeat(|client| {
             let mut pipeline = client.pipeline();
             for key in keys {
                 pipeline.add(&[b"STRLEN", &key[..]]);
             }
-            let replies = pipeline.run()?;
-            let first = replies.iter().position(|it| matches!(it, Value::Error(_)));
-            match first.map(|at| &replies[at]) {
-                Some(Value::Error(text)) if is_temporary_reply(text) => {
-                    Err(Error::UnknownOutcome {
-                        node: client.node().to_owned(),
-                        cause: Cause::ErrorReply(text.clone()),
-                        replies: Vec::new(),
-                    })
+            for (at, reply) in pipeline.run()?.into_iter().enumerate() {
+                let Value::Error(text) = reply else {
+                    continue;
+                };
+                if text.starts_with(b"WRONGTYPE") {
+                    return Ok(Some(at));
                 }
-                _ => Ok(first),
+                let node = client.node().to_owned();
+                if is_temporary_reply(&text) {
+                    return Err(Error::UnknownOutcome {
+                        node,
+                        cause: Cause::ErrorReply(text),
+                        replies: Vec::new(),
+                    });
+                }
+                if unreadable == Unreadable::Fails {
+                    return Err(Error::Rejected { node, text });
+                }
             }
+            Ok(None)
         })
     }
 

@@ -227,6 +227,8 @@ def map_omits_keys_of_other_types_only_if_it_is_asked_for_strings(server):
         contains(messages, "the key 'user:2' is not a string")
         for source in ("strings:user:", "keys:user:1"):
             equal(finish(start([server], "cat", "--input", source))[0], "user:1\tAnn\n", source)
+        equal(server.call("ACL", "SETUSER", "default", "-strlen"), "OK")
+        contains(finish(start([server], "cat", "--input", "keys:user:"), code=1)[1], "NOPERM")
 
 
 @scenario(only_marline=True, quick=True)
