@@ -233,7 +233,14 @@ def read_lines(client, count):
     with client.socket.makefile() as stream:
         while stream.readline() != "n,text\n":
             pass
-        return [stream.readline().rstrip() for _ in range(count)]
+        lines = []
+        while len(lines) < count:
+            line = stream.readline().rstrip()
+            # An empty line ends the result, and the error of a failed query follows it.
+            if not line:
+                raise AssertionError(f"the result ends after {len(lines)} rows: {stream.readline()}")
+            lines.append(line)
+        return lines
 
 
 @scenario(only_marline=True, seconds=400)
