@@ -21,7 +21,7 @@
 //! - [`delay`]: whether the next batch waits for more writes.
 //! - [`clock`]: the time by which keys expire.
 //! - [`log_writer`]: records on their way to the disk.
-//! - [`snapshots`]: snapshots and backups.
+//! - [`readers`]: the keys of shards as of one moment. [`snapshots`]: snapshots and backups.
 //! - [`marks`]: the keys that have changed since a client's mark. [`key_search`]: KEYS in slices.
 //! - [`eviction`]: the choice of keys to remove for lack of memory.
 //! - [`recovery`]: from the files of a data directory to shards in memory.
@@ -43,6 +43,7 @@ pub mod key_search;
 pub mod keyspace;
 pub mod log_writer;
 pub mod marks;
+pub mod readers;
 mod received;
 pub mod recovery;
 pub mod remote;
@@ -76,6 +77,7 @@ use keyspace::{DbKey, KeyChanges, Keyspace};
 use log_writer::LogWriter;
 use log_writer::Room;
 use log_writer::job::ShortWrite;
+use readers::{Consumer, Delivery, ReaderId, Readers};
 use snapshots::{BackupError, Snapshots};
 use startup::{Loaded, Progress, Startup};
 
@@ -127,8 +129,10 @@ pub enum Event<T> {
     Write(ShortWrite),
     /// Poll again at this time.
     WakeAt(Nanos),
-    /// Call [`Engine::continue_snapshot`] in the next turn.
-    ContinueSnapshot,
+    /// Call [`Engine::continue_reader`] in the next turn.
+    ContinueReader(ReaderId, Consumer),
+    /// Give the result of a pull to the consumer of a reader.
+    Delivered(ReaderId, Consumer, Delivery),
     /// A batch has ended: release or replace what it holds.
     Finished(T, Outcome),
     /// An entry of a shard is applied. Only while [`Engine::reports_entries`] is set.
@@ -210,6 +214,7 @@ pub struct Engine<T> {
     pub cold_reads: tiers::reads::ColdReads,
     /// The memory of the keys within which a snapshot of the leader is loaded; `None`: its values are not spilled.
     pub hot_bytes_max: Option<usize>,
+    readers: Readers,
     startup: Startup,
     tiering: tiers::Tiering,
     spills: tiers::searches::Spills,
@@ -238,6 +243,7 @@ impl<T: Default + 'static> Engine<T> {
             slow_disk_ms: 0,
             replica_room: BTreeMap::new(),
             has_denied_room: false,
+            readers: Readers::default(),
             startup: Startup::default(),
             cold_reads: tiers::reads::ColdReads::default(),
             hot_bytes_max: None,
@@ -435,7 +441,7 @@ impl<T: Default + 'static> Engine<T> {
     pub fn remove_replica(&mut self, number: u16) {
         let held = self.keyspace.remove_replica(number, self.hash_seed);
         self.keyspace.defer_free(Some(held));
-        self.snapshots.on_shard_replaced(number);
+        self.on_shard_replaced(number);
         self.snapshots.queue_removed(number);
     }
 

@@ -18,13 +18,11 @@
 //! [`snapshot-log-size`]: crate::config::Options::snapshot_log_bytes
 //! [`snapshot-interval`]: crate::config::Options::snapshot_interval
 
-mod gather;
 pub mod plan;
 mod take;
 mod tombstone;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,18 +31,16 @@ use bytes::Bytes;
 
 use crate::compact::CollectMap;
 use crate::directory::backup::CatalogBlock;
-use crate::directory::expansion::Expansion;
 use crate::directory::files::Files;
 use crate::disk::encryption::Keyring;
 use crate::disk::snapshot_file::write::SnapshotWriter;
+use crate::engine::readers::{ReadError, ReaderId};
 use crate::reactor::timer::Nanos;
 use crate::store::databases::Databases;
 
 use super::clock::Clock;
 use plan::{DiskPlan, SavedSize, Space};
 
-/// Bytes that may wait for the writer before the next slice is taken.
-const AHEAD_BYTES_MAX: usize = 4 << 20;
 /// Time between a failure and the next attempt, and between two snapshots of a shard on a full disk.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
@@ -101,8 +97,8 @@ enum Target {
 /// A snapshot or backup that is being taken.
 struct Active {
     target: Target,
-    /// Shards to be read; the first one is being read.
-    shards: VecDeque<u16>,
+    /// The reader of its shards, until that has ended.
+    reader: Option<ReaderId>,
     /// Blocks that wait for the writer.
     blocks: VecDeque<(u32, Bytes)>,
     /// Their bytes, including blocks that a job is writing.
@@ -113,23 +109,8 @@ struct Active {
     keys: u64,
     /// The size of its first shard, without the bytes of the file.
     size: SavedSize,
-    /// Whether a shard was replaced meanwhile: the snapshot would be incomplete.
-    is_invalid: bool,
-    /// Whether it is invalid because the process had no memory for the old values of changed keys.
-    lacks_memory: bool,
-    /// Of a backup: the expansion of the shard that is being read, unless a job holds it.
-    expansion: Option<Box<Expansion>>,
-    /// Whether a job holds the expansion.
-    is_expanding: bool,
-    /// The error of the expansion, which makes the backup invalid.
-    expansion_error: Option<io::Error>,
-}
-
-impl Active {
-    /// Whether all blocks have gathered.
-    fn is_read(&self) -> bool {
-        self.shards.is_empty() && self.expansion.is_none() && !self.is_expanding
-    }
+    /// Why the file is discarded as soon as no job holds its writer.
+    error: Option<ReadError>,
 }
 
 /// The result of the last snapshot or backup.
@@ -340,11 +321,12 @@ impl Snapshots {
         self.queue.forced.insert(shard);
     }
 
-    /// A shard was replaced: a snapshot of it that is being taken would be incomplete.
+    /// A shard was replaced: its snapshot is outdated, even if all its keys are read.
     pub(super) fn on_shard_replaced(&mut self, shard: u16) {
-        if let Some(active) = &mut self.active {
-            active.is_invalid |= active.shards.contains(&shard)
-                || matches!(active.target, Target::Snapshot(of, _) if of == shard);
+        if self.is_writing(shard)
+            && let Some(active) = &mut self.active
+        {
+            active.error = Some(ReadError::Replaced);
         }
     }
 

@@ -1,4 +1,4 @@
-//! Tiering: the caches of [cold values](crate::store::cold), their expansion, and the [compaction] of their files.
+//! Tiering: the caches of [cold values](crate::store::cold), and the [compaction] of their files.
 //!
 //! One job of compaction runs at a time, on the thread pool. [`spills`](super::spills) writes the files, and
 //! [`cold_reads`](super::cold_reads) reads them.
@@ -12,7 +12,6 @@ use std::sync::Arc;
 use super::tiers::{Counts, Tier};
 use super::{Engine, Thread};
 use crate::directory::compaction::{self, Cutoff, Plan};
-use crate::directory::expansion::{Expansion, Slice};
 use crate::directory::files::Files;
 use crate::disk::Damage;
 use crate::disk::values::file::file_bytes_max;
@@ -47,26 +46,6 @@ pub struct TieringReport {
 }
 
 impl<T: Default + 'static> Engine<T> {
-    /// The next slice of the snapshot that a shard is taking for a reader other than its own file. `expansion` is that
-    /// of the slice before.
-    pub fn next_slice(&mut self, shard: u16, expansion: Option<Box<Expansion>>) -> Slice {
-        let expansion = expansion.or_else(|| self.begin_expansion(shard));
-        Slice::of(expansion, || self.keyspace.next_snapshot_blocks(shard))
-    }
-
-    /// As [`next_slice`](Self::next_slice), with one short block of a scan. Its expansion has begun with the scan.
-    pub fn next_scan_slice(&mut self, shard: u16, expansion: Option<Box<Expansion>>) -> Slice {
-        Slice::of(expansion, || {
-            let (block, is_last) = self.keyspace.next_scan_block(shard);
-            (vec![block], is_last)
-        })
-    }
-
-    /// Begins the expansion of a snapshot in progress; `None` if the shard has no cold values.
-    pub fn begin_expansion(&self, shard: u16) -> Option<Box<Expansion>> {
-        Expansion::begin(self.keyspace.shard(shard).store(), self.snapshots.files()?)
-    }
-
     /// A snapshot of a shard has begun for its own file, or one of the leader was installed. Returns the block with
     /// which that file begins, if it may have stubs.
     pub(super) fn note_cutoff(&mut self, shard: u16) -> Option<Vec<u8>> {

@@ -1,7 +1,7 @@
 //! Sends all keys as an RDB file, for `redis-cli --rdb`, while other clients are served.
 //!
 //! ```text
-//!   snapshots of all shards begin ─▶ a slice per turn ─▶ converted on another thread ─▶ $EOF:mark, the file, mark
+//!   a reader of all shards begins ─▶ a slice per turn ─▶ converted on another thread ─▶ $EOF:mark, the file, mark
 //! ```
 //!
 //! The file has the committed keys of this node's replicas at one moment, once they have
@@ -9,14 +9,13 @@
 //! meanwhile, so a client that does not read is disconnected.
 
 use std::collections::VecDeque;
-use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
 
 use super::Node;
 use super::clients::message::{Message, TaskResult};
-use crate::directory::expansion::{Expanded, Expansion, Slice};
+use crate::engine::readers::{Consumer, Converter, Delivery, ReaderId};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
@@ -29,14 +28,14 @@ use crate::store::long_dump::LongDump;
 use crate::wire::rdb::file::Encoder;
 use crate::wire::rdb::write::Dialect;
 
-/// Unread bytes at which the next slice waits.
-const AHEAD_BYTES_MAX: usize = 512 << 10;
+/// Unread bytes at which the next piece waits.
+const UNREAD_BYTES_MAX: usize = Consumer::Client.backlog_bytes_max();
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// Time after which a client that reads nothing is disconnected.
 const STALL_NANOS_MAX: Nanos = 30_000_000_000;
 
 /// Converts the blocks of snapshots.
-struct Converter {
+struct RdbFile {
     gatherer: Gatherer,
     /// The key with chunks that is being written. It is not gathered.
     long: Option<LongDump>,
@@ -47,8 +46,14 @@ struct Converter {
     ahead_ms: u64,
 }
 
-impl Converter {
-    fn convert(&mut self, blocks: &[Vec<u8>], is_last: bool) {
+impl Converter for RdbFile {
+    fn convert(
+        &mut self,
+        blocks: &[Vec<u8>],
+        lengths: Vec<ChunkedLength>,
+        is_last: bool,
+    ) -> Vec<Vec<u8>> {
+        self.lengths.extend(lengths);
         for block in blocks {
             let read = databases::read_block(block, &mut |db, key, entry| {
                 self.add(db, key, entry);
@@ -56,11 +61,16 @@ impl Converter {
             });
             read.expect("a snapshot gathers valid blocks");
         }
-        if is_last {
-            (self.gatherer).finish(&mut encoding(&mut self.encoder, self.ahead_ms));
+        if !is_last {
+            return vec![self.encoder.take()];
         }
+        (self.gatherer).finish(&mut encoding(&mut self.encoder, self.ahead_ms));
+        let encoder = std::mem::replace(&mut self.encoder, Encoder::new(Dialect::Redis));
+        vec![encoder.finish()]
     }
+}
 
+impl RdbFile {
     fn add(&mut self, db: u8, key: &[u8], entry: Entry<'_>) {
         let next = || Some(LongDump::new(self.lengths.pop_front()?, self.ahead_ms));
         if let Some(mut long) = self.long.take().or_else(next) {
@@ -84,17 +94,15 @@ fn encoding(encoder: &mut Encoder, ahead_ms: u64) -> impl FnMut(u8, &[u8], Entry
 }
 
 /// A file that is being sent.
-struct Transfer {
+pub struct Dump {
     conn: ConnId,
+    reader: ReaderId,
+    /// The random text that precedes the file, and marks its end.
     mark: String,
-    /// `None` after the last key.
-    converter: Option<Converter>,
-    /// The expansion of the shard that is being read, if it has stubs.
-    expansion: Option<Box<Expansion>>,
-    /// Why a cold value could not be read.
-    error: Option<io::Error>,
     /// Converted bytes that are not written yet.
     unsent: Bytes,
+    /// Whether these are the last ones.
+    is_read: bool,
     written_at: Nanos,
 }
 
@@ -138,173 +146,144 @@ pub fn begin_snapshots(node: &mut Node, conn: ConnId) -> Result<(), String> {
             "TRYAGAIN keys are moving between shards; marline export saves every key".to_owned(),
         );
     }
-    let shards = 0..keyspace.count();
-    for shard in shards.clone() {
+    let shards: VecDeque<u16> = (0..keyspace.count()).collect();
+    for &shard in &shards {
         node.engine.keyspace.begin_snapshot(shard);
     }
-    node.waiting.dump = Some((conn, shards.collect()));
+    let client = node.clients.get(conn);
+    let mut encoder = Encoder::new(match client.is_some_and(|it| it.modes.reads_valkey_dumps) {
+        true => Dialect::Valkey,
+        false => Dialect::Redis,
+    });
+    for code in node.scripts.functions.libraries().values() {
+        encoder.library(code);
+    }
+    let file = RdbFile {
+        gatherer: Gatherer::default(),
+        long: None,
+        lengths: VecDeque::new(),
+        encoder,
+        ahead_ms: node.engine.time().ahead_ms,
+    };
+    node.waiting.dump = Some(Dump {
+        conn,
+        reader: node
+            .engine
+            .begin_reader(Consumer::Client, shards, Some(Box::new(file))),
+        mark: String::new(),
+        unsent: Bytes::new(),
+        is_read: false,
+        written_at: 0,
+    });
     Ok(())
 }
 
 /// Ends the snapshots for a client, if it has any.
 pub fn cancel(node: &mut Node, conn: ConnId) {
-    if shards_of(node, conn).is_some() {
-        abandon(node, None);
+    if let Some(dump) = node.waiting.dump.take_if(|it| it.conn == conn) {
+        node.engine.cancel_reader(dump.reader);
     }
 }
 
-/// Starts to send the file to a client that waits for a task, and whose snapshots have begun.
-pub fn send(cx: &mut Cx<'_, Node>, conn: ConnId, dialect: Dialect) {
-    let node = &mut *cx.app;
-    let mut encoder = Encoder::new(dialect);
-    let libraries = node.scripts.functions.libraries().values();
-    libraries.for_each(|code| encoder.library(code));
-    let mark: String = (0..4)
-        .map(|_| format!("{:010x}", cx.net.random() >> 24))
-        .collect();
-    let transfer = Transfer {
-        conn,
-        unsent: format!("$EOF:{mark}\r\n").into(),
-        mark,
-        converter: Some(Converter {
-            gatherer: Gatherer::default(),
-            long: None,
-            lengths: VecDeque::new(),
-            encoder,
-            ahead_ms: node.engine.time().ahead_ms,
-        }),
-        expansion: None,
-        error: None,
-        written_at: cx.net.now(),
-    };
-    advance(cx, transfer);
-}
-
-/// Why a transfer cannot be completed.
-fn failure(cx: &Cx<'_, Node>, transfer: &Transfer) -> Option<String> {
-    if let Some(error) = &transfer.error {
-        return Some(error.to_string());
-    }
-    let shards = shards_of(cx.app, transfer.conn);
-    let has_failed = |&shard: &u16| {
-        cx.app
-            .engine
-            .keyspace
-            .has_snapshot_failed(shard, Taker::Saver)
-    };
-    let reason = if transfer.converter.is_some() && shards.is_none() {
-        Some("a replica was replaced")
-    } else if shards.into_iter().flatten().any(has_failed) {
-        Some("no memory for the old values of changed keys")
-    } else if (transfer.expansion.as_ref()).is_some_and(|it| it.is_cancelled()) {
-        Some("the full disk needs the space of deleted values")
-    } else {
-        let is_stalled = cx.net.now().saturating_sub(transfer.written_at) > STALL_NANOS_MAX;
-        is_stalled.then_some("it has read nothing for 30 s")
-    };
-    reason.map(str::to_owned)
-}
-
-/// Writes what is converted, or converts the next slice.
-fn advance(cx: &mut Cx<'_, Node>, mut transfer: Transfer) {
-    let conn = transfer.conn;
-    let failure = failure(cx, &transfer);
-    if failure.is_some() || cx.app.clients.get(conn).is_none() {
-        cancel(cx.app, conn);
-        if let (Some(client), Some(reason)) = (cx.app.clients.get(conn), failure) {
-            log::warn!(
-                "closing client {} during SYNC: {reason}",
-                client.connection.peer
-            );
-        }
-        return cx.net.abort(conn);
-    }
-    if !transfer.unsent.is_empty() {
-        let is_full = cx.net.out_len_of(conn) >= AHEAD_BYTES_MAX;
-        if !is_full {
-            let piece = transfer
-                .unsent
-                .split_to(transfer.unsent.len().min(AHEAD_BYTES_MAX));
-            cx.net.write_to(conn, &piece);
-            transfer.written_at = cx.net.now();
-        }
-        let pause = if is_full {
-            POLL_INTERVAL
-        } else {
-            Duration::ZERO
-        };
-        cx.net.call_later(pause, move |cx| advance(cx, transfer));
-        return;
-    }
-    convert_slice(cx, transfer);
-}
-
-/// Converts the next slice on another thread, or ends the file.
-fn convert_slice(cx: &mut Cx<'_, Node>, mut transfer: Transfer) {
-    let (Some(mut converter), Some((_, shards))) =
-        (transfer.converter.take(), &mut cx.app.waiting.dump)
-    else {
-        return cx.net.post(transfer.conn, Message::Done(TaskResult::Sent));
-    };
-    let expansion = transfer.expansion.take();
-    let shard = expansion.as_ref().map(|it| it.shard());
-    let slice =
-        (shard.or(shards.front().copied())).map(|it| cx.app.engine.next_slice(it, expansion));
-    match &slice {
-        Some(slice) => drop(shards.pop_front_if(|_| slice.is_last)),
-        None => cx.app.waiting.dump = None,
-    }
-    let convert = move || {
-        match slice.map(Slice::expand) {
-            Some(Ok(Expanded {
-                blocks,
-                lengths,
-                expansion,
-            })) => {
-                converter.lengths.extend(lengths);
-                converter.convert(&blocks, false);
-                transfer.unsent = converter.encoder.take().into();
-                (transfer.converter, transfer.expansion) = (Some(converter), expansion);
-            }
-            Some(Err(error)) => transfer.error = Some(error),
-            None => {
-                converter.convert(&[], true);
-                let mut bytes = converter.encoder.finish();
-                bytes.extend_from_slice(transfer.mark.as_bytes());
-                transfer.unsent = bytes.into();
-            }
-        }
-        transfer
-    };
-    cx.net.defer_to_thread(convert, |cx, mut transfer| {
-        transfer.written_at = cx.net.now();
-        advance(cx, transfer);
-    });
-}
-
-/// The shards that are still to be read for this client.
-fn shards_of(node: &Node, conn: ConnId) -> Option<&VecDeque<u16>> {
-    let dump = node.waiting.dump.as_ref();
-    dump.filter(|(of, _)| *of == conn).map(|(_, shards)| shards)
-}
-
-/// Ends the snapshots, except that of a replica that was replaced.
-fn abandon(node: &mut Node, replaced: Option<u16>) {
-    let shards = node
+/// Starts to send the file whose snapshots have begun. Its client waits for a task.
+pub fn send(cx: &mut Cx<'_, Node>) {
+    let dump = cx
+        .app
         .waiting
         .dump
-        .take()
-        .into_iter()
-        .flat_map(|(_, shards)| shards);
-    for shard in shards.filter(|&shard| Some(shard) != replaced) {
-        node.engine.keyspace.abandon_snapshot(shard, Taker::Saver);
-    }
+        .as_mut()
+        .expect("its snapshots have begun");
+    dump.mark = (0..4)
+        .map(|_| format!("{:010x}", cx.net.random() >> 24))
+        .collect();
+    dump.unsent = format!("$EOF:{}\r\n", dump.mark).into();
+    dump.written_at = cx.net.now();
+    let reader = dump.reader;
+    advance(cx, reader);
 }
 
-/// A replica was replaced, and with it the keys that the file would still get.
-pub fn forget(node: &mut Node, shard: u16) {
-    let dump = node.waiting.dump.as_ref();
-    if dump.is_some_and(|(_, shards)| shards.contains(&shard)) {
-        abandon(node, Some(shard));
+/// Takes what the reader has delivered.
+pub fn on_delivery(cx: &mut Cx<'_, Node>, reader: ReaderId, delivery: Delivery) {
+    let Some(dump) = cx
+        .app
+        .waiting
+        .dump
+        .as_mut()
+        .filter(|it| it.reader == reader)
+    else {
+        return;
+    };
+    let conn = dump.conn;
+    let mut output = match delivery {
+        Ok(output) => output,
+        Err(error) => return disconnect(cx, conn, &error.to_string()),
+    };
+    assert!(
+        dump.unsent.is_empty(),
+        "a slice is pulled after the one before is written"
+    );
+    let mut bytes = output
+        .blocks
+        .pop()
+        .expect("the converter returns one block");
+    if output.is_last {
+        bytes.extend_from_slice(dump.mark.as_bytes());
     }
+    dump.unsent = bytes.into();
+    dump.is_read = output.is_last;
+    dump.written_at = cx.net.now();
+    advance(cx, reader);
+}
+
+/// Writes a piece of what is converted, pulls the next slice, or ends the file.
+fn advance(cx: &mut Cx<'_, Node>, reader: ReaderId) {
+    let Some(dump) = cx
+        .app
+        .waiting
+        .dump
+        .as_mut()
+        .filter(|it| it.reader == reader)
+    else {
+        return;
+    };
+    let conn = dump.conn;
+    if cx.app.clients.get(conn).is_none() {
+        return cancel(cx.app, conn);
+    }
+    if cx.net.now().saturating_sub(dump.written_at) > STALL_NANOS_MAX {
+        return disconnect(cx, conn, "it has read nothing for 30 s");
+    }
+    if dump.unsent.is_empty() {
+        if !dump.is_read {
+            return cx.app.engine.pull(reader, 0);
+        }
+        cx.app.waiting.dump = None;
+        return cx.net.post(conn, Message::Done(TaskResult::Sent));
+    }
+    let unread_bytes = cx.net.out_len_of(conn);
+    let pause = if unread_bytes < UNREAD_BYTES_MAX {
+        let piece = dump
+            .unsent
+            .split_to(dump.unsent.len().min(UNREAD_BYTES_MAX));
+        cx.net.write_to(conn, &piece);
+        dump.written_at = cx.net.now();
+        Duration::ZERO
+    } else {
+        // With this backlog only an error is delivered. A full disk must not wait for a slow client.
+        cx.app.engine.pull(reader, unread_bytes);
+        POLL_INTERVAL
+    };
+    cx.net.call_later(pause, move |cx| advance(cx, reader));
+}
+
+/// Closes the client: an error cannot follow a part of the file.
+fn disconnect(cx: &mut Cx<'_, Node>, conn: ConnId, reason: &str) {
+    cancel(cx.app, conn);
+    if let Some(client) = cx.app.clients.get(conn) {
+        log::warn!(
+            "closing client {} during SYNC: {reason}",
+            client.connection.peer
+        );
+    }
+    cx.net.abort(conn);
 }

@@ -37,7 +37,7 @@ pub mod stats;
 pub mod tasks;
 pub mod waits;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::Weak;
@@ -198,8 +198,8 @@ pub struct Waiting {
     pub backups: Vec<(String, ConnId)>,
     /// While a thread reads the history for a client: the [`Node::other_bytes`] before it began.
     pub reading_past: Option<usize>,
-    /// The client that receives an RDB file, and the shards that are still to be read.
-    pub dump: Option<(ConnId, VecDeque<u16>)>,
+    /// The RDB file that a client receives.
+    pub dump: Option<dump::Dump>,
     /// The script that is running, if it takes long.
     pub script: Option<LongScript>,
     /// SQL queries.

@@ -9,6 +9,7 @@ use crate::cluster::pubsub::gaps;
 use crate::cluster::replicas::{leader_transfer, snapshot_send};
 use crate::cluster::{self, lost, redirect};
 use crate::engine::batches::Outcome;
+use crate::engine::readers::Consumer;
 use crate::engine::startup::Loaded;
 use crate::engine::{Event, Job, Thread};
 use crate::exec::{defragment, release, shortage, waits};
@@ -162,12 +163,22 @@ fn process(cx: &mut Cx<'_, Node>, event: Event<Held>) {
             cx.app.engine.complete_write(written, took);
         }
         Event::WakeAt(time) => cx.net.request_turn_at(time),
-        Event::ContinueSnapshot => {
-            cx.net.call_later(Duration::ZERO, |cx| {
-                cx.app.engine.continue_snapshot(cx.net.clock());
-                usage_file::follow_snapshot(cx);
+        Event::ContinueReader(reader, consumer) => {
+            cx.net.call_later(Duration::ZERO, move |cx| {
+                cx.app.engine.continue_reader(reader, cx.net.clock());
+                if consumer.is_file() {
+                    usage_file::follow_snapshot(cx);
+                }
             });
         }
+        Event::Delivered(reader, consumer, delivery) => match consumer {
+            Consumer::Replica => snapshot_send::on_delivery(cx, reader, delivery),
+            Consumer::Client => dump::on_delivery(cx, reader, delivery),
+            Consumer::Query => scan::on_delivery(cx, reader, delivery),
+            Consumer::Snapshot | Consumer::Backup => {
+                unreachable!("the engine writes its files itself")
+            }
+        },
         Event::Finished(held, outcome) => {
             let left = &mut cx.app.waiting.fences.batches_left;
             *left = left.saturating_sub((outcome == Outcome::Committed).into());
@@ -183,8 +194,6 @@ fn process(cx: &mut Cx<'_, Node>, event: Event<Held>) {
         Event::MapChanged => apply_map::on_meta_changed(cx),
         Event::SnapshotInstalled(shard) => {
             snapshot_send::forget(cx.app, shard);
-            scan::forget(cx.app, shard);
-            dump::forget(cx.app, shard);
             cx.app.evictions.on_loaded(shard, false);
         }
         Event::SnapshotsFinished(is_done) => {

@@ -36,7 +36,7 @@ fn run(engine: &mut Engine<()>, now: u64) -> Vec<Event<()>> {
         match event {
             Event::Run(job) => engine.complete((job.run)(), now),
             Event::Write(write) => engine.complete_write(write.run(), 0),
-            Event::ContinueSnapshot => engine.continue_snapshot(now),
+            Event::ContinueReader(reader, _) => engine.continue_reader(reader, now),
             event => events.push(event),
         }
     }
@@ -156,7 +156,7 @@ fn the_files_load_if_a_replica_is_removed_while_its_snapshot_is_synced() {
                 stored(&engine);
             }
             Event::Write(write) => engine.complete_write(write.run(), 0),
-            Event::ContinueSnapshot => engine.continue_snapshot(1),
+            Event::ContinueReader(reader, _) => engine.continue_reader(reader, 1),
             _ => {}
         }
     }

@@ -12,8 +12,6 @@ use crate::disk::wal::is_full;
 use crate::node::Node;
 use crate::node::catalog::renewal;
 use crate::node::context::Context;
-use crate::node::dump;
-use crate::node::sql::scan;
 use crate::reactor::app::Cx;
 use crate::reactor::net::Net;
 use crate::shard::members::Members;
@@ -299,8 +297,6 @@ fn reconcile_replicas(node: &mut Node) {
             );
             node.engine.remove_replica(number);
             snapshot_send::forget(node, number);
-            scan::forget(node, number);
-            dump::forget(node, number);
         }
         if let Some(replica) = wanted {
             let seed = node.engine.hash_seed();

@@ -19,12 +19,11 @@
 //! transfer; Raft requests another one.
 
 use std::collections::VecDeque;
-use std::io;
 use std::time::Duration;
 
 use super::feeds;
 use crate::cluster::peers::log_format;
-use crate::directory::expansion::Expanded;
+use crate::engine::readers::{Consumer, Delivery, ReaderId};
 use crate::node::Node;
 use crate::node::peers::frames::Response;
 use crate::node::peers::snapshot_transfer::{Outgoing, Stage};
@@ -43,8 +42,6 @@ pub const ID_BIT: u64 = 1 << 63;
 
 /// Blocks that the receiver may not have processed.
 const BLOCKS_AHEAD_MAX: usize = 16;
-/// Bytes of unprocessed blocks at which the next block waits.
-const AHEAD_BYTES_MAX: usize = 4 << 20;
 /// How long the receiver may be silent.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
 
@@ -94,6 +91,9 @@ fn begin(cx: &mut Cx<'_, Node>, shard: u16, to: u64) {
     keyspace.shard_mut(shard).begin_snapshot_send(to);
     let mut part = keyspace.begin_snapshot(shard);
     node.engine.snapshot_sessions(shard);
+    let reader = node
+        .engine
+        .begin_reader(Consumer::Replica, [shard].into(), None);
     let keyspace = &node.engine.keyspace;
     part.replica = to;
     part.state = HardState {
@@ -119,8 +119,7 @@ fn begin(cx: &mut Cx<'_, Node>, shard: u16, to: u64) {
         stage: Stage::Reading,
         ahead: VecDeque::new(),
         acknowledged: 0,
-        is_scheduled: true,
-        expansion: None,
+        reader,
         active: now,
     });
     failpoint::reach(Point::SnapshotSendBegun);
@@ -129,8 +128,7 @@ fn begin(cx: &mut Cx<'_, Node>, shard: u16, to: u64) {
     let used = store.memory_bytes().saturating_sub(store.free_bytes());
     let bytes = node.memory.account.with_rounding(used) as u64;
     send_frame(node, &mut cx.net, (to, id), 3, bytes.to_le_bytes().to_vec());
-    cx.net
-        .call_later(Duration::ZERO, move |cx| send_slice(cx, id));
+    pull(node);
 }
 
 fn send_frame(
@@ -150,76 +148,42 @@ fn send_frame(
     }
 }
 
-/// Sends the next slice of the snapshot, unless the receiver is too far behind.
-fn send_slice(cx: &mut Cx<'_, Node>, id: u64) {
-    let node = &mut *cx.app;
-    let Some(outgoing) = outgoing_mut(node, id) else {
-        return;
-    };
-    outgoing.is_scheduled = false;
-    let ahead_max = buggify::size(Size::BlocksAhead, BLOCKS_AHEAD_MAX);
-    let ahead = &outgoing.ahead;
-    let is_ahead = ahead.len() >= ahead_max || ahead.iter().sum::<usize>() >= AHEAD_BYTES_MAX;
-    if !matches!(outgoing.stage, Stage::Reading | Stage::Expanding) || is_ahead {
-        return;
-    }
-    let (shard, is_reading) = (outgoing.shard, outgoing.stage == Stage::Reading);
-    let expansion = outgoing.expansion.take();
-    if is_reading
-        && node
-            .engine
-            .keyspace
-            .has_snapshot_failed(shard, Taker::Saver)
+/// Requests the next slice of the snapshot, unless the receiver is too far behind.
+fn pull(node: &mut Node) {
+    if let Some(outgoing) = outgoing(node)
+        && outgoing.ahead.len() < buggify::size(Size::BlocksAhead, BLOCKS_AHEAD_MAX)
     {
-        return abandon(node, "no memory for the old values of changed keys");
-    }
-    let slice = node.engine.next_slice(shard, expansion);
-    if let Some(outgoing) = outgoing_mut(node, id) {
-        outgoing.is_scheduled = true;
-        if slice.is_last {
-            outgoing.stage = Stage::Expanding;
-        }
-    }
-    match slice.needs_disk() {
-        true => cx
-            .net
-            .defer_to_thread(|| slice.expand(), move |cx, it| send_blocks(cx, id, it)),
-        false => send_blocks(cx, id, slice.expand()),
+        node.engine
+            .pull(outgoing.reader, outgoing.ahead.iter().sum());
     }
 }
 
 /// Sends the blocks of a slice. Empty ones are sent too: their responses show that the receiver is alive.
-fn send_blocks(cx: &mut Cx<'_, Node>, id: u64, expanded: io::Result<Expanded>) {
+pub fn on_delivery(cx: &mut Cx<'_, Node>, reader: ReaderId, delivery: Delivery) {
     let node = &mut *cx.app;
-    let Some(outgoing) = outgoing_mut(node, id) else {
+    let outgoing = node
+        .peers
+        .as_mut()
+        .and_then(|peers| peers.snapshots.outgoing.as_mut());
+    let Some(outgoing) = outgoing.filter(|outgoing| outgoing.reader == reader) else {
         return;
     };
-    let Expanded {
-        blocks, expansion, ..
-    } = match expanded {
-        Ok(expanded) => expanded,
+    let output = match delivery {
+        Ok(output) => output,
         Err(error) => return abandon(node, &error.to_string()),
     };
-    let (to, is_done) = (
-        outgoing.to,
-        outgoing.stage == Stage::Expanding && expansion.is_none(),
-    );
-    outgoing.expansion = expansion;
-    outgoing.ahead.extend(blocks.iter().map(Vec::len));
-    outgoing.is_scheduled = !is_done;
-    if is_done {
+    let receiver = (outgoing.to, outgoing.id);
+    outgoing.ahead.extend(output.blocks.iter().map(Vec::len));
+    if output.is_last {
         outgoing.stage = Stage::Sent;
     }
     failpoint::reach(Point::BlocksSent);
-    for block in blocks {
-        send_frame(node, &mut cx.net, (to, id), 1, block);
+    for block in output.blocks {
+        send_frame(node, &mut cx.net, receiver, 1, block);
     }
-    match is_done {
-        true => send_frame(node, &mut cx.net, (to, id), 2, Vec::new()),
-        false => drop(
-            cx.net
-                .call_later(Duration::ZERO, move |cx| send_slice(cx, id)),
-        ),
+    match output.is_last {
+        true => send_frame(node, &mut cx.net, receiver, 2, Vec::new()),
+        false => pull(node),
     }
 }
 
@@ -236,9 +200,7 @@ pub fn on_response(cx: &mut Cx<'_, Node>, id: u64, response: Response<'_>) {
             while outgoing.acknowledged < count && outgoing.ahead.pop_front().is_some() {
                 outgoing.acknowledged += 1;
             }
-            if !outgoing.is_scheduled {
-                send_slice(cx, id);
-            }
+            pull(cx.app);
         }
         Response::Reply(_) if outgoing.stage == Stage::Sent => {
             failpoint::reach(Point::ReceiverReady);
@@ -284,9 +246,10 @@ pub fn on_link_lost(node: &mut Node, lost: NodeId) {
 
 /// A shard was replaced, and with it the snapshot that was being sent.
 pub fn forget(node: &mut Node, shard: u16) {
-    if let Some(peers) = &mut node.peers {
-        let outgoing = &mut peers.snapshots.outgoing;
-        outgoing.take_if(|outgoing| outgoing.shard == shard);
+    if let Some(peers) = &mut node.peers
+        && let Some(outgoing) = peers.snapshots.outgoing.take_if(|it| it.shard == shard)
+    {
+        node.engine.cancel_reader(outgoing.reader);
     }
 }
 
@@ -301,11 +264,11 @@ fn abandon(node: &mut Node, reason: &str) {
 fn end(node: &mut Node, result: &str) -> Option<Outgoing> {
     let outgoing = node.peers.as_mut()?.snapshots.outgoing.take()?;
     failpoint::reach(Point::SnapshotSendEnded);
-    let keyspace = &mut node.engine.keyspace;
-    if outgoing.stage == Stage::Reading {
-        keyspace.abandon_snapshot(outgoing.shard, Taker::Saver);
-    }
-    keyspace.shard_mut(outgoing.shard).end_snapshot_send();
+    node.engine.cancel_reader(outgoing.reader);
+    node.engine
+        .keyspace
+        .shard_mut(outgoing.shard)
+        .end_snapshot_send();
     let (shard, receiver) = (shard_name(outgoing.shard), ReplicaId(outgoing.to).node());
     log::info!(
         "shard {shard}: snapshot for {}: {result}",

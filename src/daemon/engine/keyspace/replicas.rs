@@ -257,8 +257,8 @@ impl Keyspace {
         shard.applied().index
     }
 
-    /// The next block of a scan, which may be empty, and whether it is the last one.
-    pub fn next_scan_block(&mut self, number: u16) -> (Vec<u8>, bool) {
+    /// The next short block of a scan, if one is complete, and whether it is the last one.
+    pub fn next_scan_block(&mut self, number: u16) -> (Vec<Vec<u8>>, bool) {
         let store = self.shard_mut(number).store_mut();
         let has_block = |store: &Databases| store.snapshot_bytes(Taker::Query) >= SCAN_BLOCK_BYTES;
         let mut is_gathered = false;
@@ -278,7 +278,7 @@ impl Keyspace {
             let freed = store.take_deferred_free();
             self.defer_free(freed);
         }
-        (block, is_last)
+        (vec![block], is_last)
     }
 
     /// Whether a taker cannot begin a snapshot of a shard: it has one in progress, or one is being loaded.

@@ -14,6 +14,7 @@ use crate::disk::header::{FIRST_VERSION, SESSIONS_FORMAT};
 use crate::disk::snapshot_file::write::SnapshotWriter;
 use crate::disk::wal::is_full;
 use crate::disk::{DIRECTORY, Disk, history};
+use crate::engine::readers::{Consumer, Delivery, ReadError};
 use crate::engine::{Engine, Event, Thread};
 use crate::reactor::timer::Nanos;
 use crate::shard::meta::{Meta, split_block};
@@ -22,8 +23,7 @@ use crate::testing::failpoint::{self, Point};
 
 use super::plan::{DiskPlan, SavedSize, ShardSize, Space};
 use super::{
-    AHEAD_BYTES_MAX, Active, BackupError, LastSnapshot, Policy, QueuedBackup, RETRY_PAUSE, Saved,
-    Target, tombstone,
+    Active, BackupError, LastSnapshot, Policy, QueuedBackup, RETRY_PAUSE, Saved, Target, tombstone,
 };
 
 /// For so long after the preparation of a cut, no queued snapshot begins.
@@ -335,20 +335,21 @@ impl<T: Default + 'static> Engine<T> {
             _ => (None, version),
         };
         self.snapshots.begun += 1;
+        let consumer = match target {
+            Target::Snapshot(..) => Consumer::Snapshot,
+            Target::Backup(_) => Consumer::Backup,
+        };
+        let reader = self.begin_reader(consumer, shards, None);
         self.snapshots.active = Some(Active {
             target: target.clone(),
-            shards,
+            reader: Some(reader),
             blocks: first_block.unwrap_or_default().into(),
             bytes: 0,
             writer: None,
             started: self.clock.now,
             keys,
             size: size.unwrap_or_default(),
-            is_invalid: false,
-            lacks_memory: false,
-            expansion: None,
-            is_expanding: false,
-            expansion_error: None,
+            error: None,
         });
         let create = move || {
             if let Target::Snapshot(_, index) = &mut target
@@ -360,7 +361,39 @@ impl<T: Default + 'static> Engine<T> {
             Ok((create_file(files, &target, &meta, version)?, target))
         };
         self.defer(Thread::Pool, create, Engine::on_file_created);
-        self.events.push_back(Event::ContinueSnapshot);
+        self.pull(reader, 0);
+    }
+
+    /// Takes what the reader of the file has delivered.
+    pub(in crate::engine) fn on_file_delivery(&mut self, delivery: Delivery) {
+        let active = self.snapshots.active.as_mut();
+        let active = active.expect("the reader of a file ends with that file");
+        match delivery {
+            Ok(output) => {
+                for block in output.blocks {
+                    active.bytes += block.len();
+                    active.blocks.extend(split_block(output.shard, block));
+                }
+                if output.is_last {
+                    active.reader = None;
+                }
+            }
+            Err(error) => {
+                active.error = Some(error);
+                active.reader = None;
+            }
+        }
+        self.advance_file();
+    }
+
+    /// Lets the reader and the writer of the file continue.
+    fn advance_file(&mut self) {
+        if let Some(active) = &self.snapshots.active
+            && let Some(reader) = active.reader
+        {
+            self.pull(reader, active.bytes);
+        }
+        self.feed_snapshot();
     }
 
     fn on_file_created(&mut self, outcome: io::Result<(SnapshotWriter, Target)>) {
@@ -429,7 +462,7 @@ impl<T: Default + 'static> Engine<T> {
             return;
         };
         if active.blocks.is_empty() {
-            if active.is_read() {
+            if active.reader.is_none() {
                 self.publish_snapshot();
             }
             return;
@@ -455,13 +488,9 @@ impl<T: Default + 'static> Engine<T> {
         let Some(active) = &mut self.snapshots.active else {
             return;
         };
-        let was_ahead = active.bytes >= AHEAD_BYTES_MAX;
         active.writer = Some(writer);
         active.bytes = active.blocks.iter().map(|(_, block)| block.len()).sum();
-        match was_ahead && !active.is_read() {
-            true => self.events.push_back(Event::ContinueSnapshot),
-            false => self.feed_snapshot(),
-        }
+        self.advance_file();
     }
 
     /// Publishes the snapshot after all blocks were written. A snapshot of one shard may hold a part of a record, whose
@@ -470,7 +499,7 @@ impl<T: Default + 'static> Engine<T> {
         let Some(active) = &self.snapshots.active else {
             return;
         };
-        if active.is_invalid {
+        if active.error.is_some() {
             return self.discard_snapshot();
         }
         if !self.is_durable(active.started) {
@@ -492,12 +521,11 @@ impl<T: Default + 'static> Engine<T> {
         let Some(active) = self.snapshots.active.take_if(has_writer) else {
             return;
         };
-        if let Some(error) = &active.expansion_error {
+        // A replaced shard is no failure: it has a snapshot or a tombstone of its own.
+        if let Some(error) = &active.error
+            && !matches!(error, ReadError::Replaced)
+        {
             return self.retry_later(&active.target, &error.to_string());
-        }
-        if active.lacks_memory {
-            let reason = "the process has no memory for the old values of changed keys";
-            return self.retry_later(&active.target, reason);
         }
         if let Target::Backup(..) = active.target {
             self.finish_backup(Err(BackupError::Incomplete));
@@ -536,7 +564,7 @@ impl<T: Default + 'static> Engine<T> {
                 );
                 self.snapshots.has_finished = true;
                 // If the replica was removed while this file was synced, its tombstone follows.
-                if self.keyspace.is_absent(shard) && !active.is_invalid {
+                if self.keyspace.is_absent(shard) && active.error.is_none() {
                     self.log.segments.forget(shard);
                 }
                 let size = SavedSize {
@@ -555,7 +583,7 @@ impl<T: Default + 'static> Engine<T> {
 
     /// Notes a snapshot that was received from a shard's leader and has replaced the shard.
     pub(in crate::engine) fn record_installed(&mut self, shard: u16, index: u64) {
-        self.snapshots.on_shard_replaced(shard);
+        self.on_shard_replaced(shard);
         if self.snapshots.files.is_some() {
             self.note_cutoff(shard);
             self.on_shard_saved(shard, index, None);
@@ -597,8 +625,8 @@ impl<T: Default + 'static> Engine<T> {
         let Some(active) = self.snapshots.active.take() else {
             return;
         };
-        for &shard in &active.shards {
-            self.keyspace.abandon_snapshot(shard, Taker::Saver);
+        if let Some(reader) = active.reader {
+            self.cancel_reader(reader);
         }
         // An error of another file system does not concern the log.
         let files = self.snapshots.files.as_ref();

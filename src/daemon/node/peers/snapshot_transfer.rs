@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
 
-use crate::directory::expansion::Expansion;
 use crate::directory::files::{self, Files};
 use crate::disk::snapshot_file::write::SnapshotWriter;
+use crate::engine::readers::ReaderId;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
 use crate::shard::meta::{Meta, Part, split_block};
@@ -22,10 +22,8 @@ const RESERVED_KEYS_MAX: u64 = 1 << 20;
 /// Progress of a snapshot that is being sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
-    /// Blocks are being read from the store.
+    /// Blocks are being read.
     Reading,
-    /// The store has no further blocks; cold values are being read.
-    Expanding,
     /// The last block was sent.
     Sent,
     /// The follower has everything in memory and on disk; Raft continues from there.
@@ -48,10 +46,8 @@ pub struct Outgoing {
     pub ahead: VecDeque<usize>,
     /// Blocks that the receiver has processed.
     pub acknowledged: u64,
-    /// Whether the next slice is scheduled, or is being expanded.
-    pub is_scheduled: bool,
-    /// The expansion of its stubs, unless a job holds it.
-    pub expansion: Option<Box<Expansion>>,
+    /// The reader of its blocks.
+    pub reader: ReaderId,
     /// When the receiver last responded.
     pub active: Nanos,
 }

@@ -26,7 +26,6 @@ use crate::reactor::timer::Nanos;
 use crate::wire::reply::ReplyFormat;
 use crate::wire::request::Args;
 
-use super::scan;
 use crate::node::auth::login::Login;
 use crate::node::clients::client::{Client, ReplyMode};
 use crate::node::clients::message::{Message, TaskResult};
@@ -283,7 +282,7 @@ pub fn remove(cx: &mut Cx<'_, Node>, conn: ConnId) {
             queries.waiting.push_front(query);
         }
         Some(Task::Query(running)) => fail(cx, running.query.client.conn, running.has_output),
-        Some(Task::Scan(scan)) => scan::abandon(cx.app, &scan),
+        Some(Task::Scan(scan)) => cx.app.engine.cancel_reader(scan.reader),
         _ => {}
     }
 }

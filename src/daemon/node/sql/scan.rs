@@ -1,34 +1,27 @@
 //! Reading all keys of a shard for SQL, as of one moment, while other clients are served.
 //!
 //! ```text
-//!   REPL SQL SCAN ─▶ a snapshot begins ─▶ a short block in each turn ─▶ columns ─▶ queue of batches
-//!   REPL SQL FETCH ◀───────────────────────────────────────────────────────────────┘
+//!   REPL SQL SCAN ─▶ a reader begins ─▶ a short block in each turn ─▶ columns ─▶ queue of batches
+//!   REPL SQL FETCH ◀─────────────────────────────────────────────────────────────┘
 //! ```
 //!
-//! It is a snapshot beside those for the disk and for other nodes. A shard has one scan at a time, and other queries
-//! wait for it. So the engine reads as fast as it can, whatever the query does with the rows.
-//!
-//! Only long blocks are converted on another thread: a second busy thread would take the processor from clients.
+//! It has a [reader](crate::engine::readers) beside those for the disk and for other nodes. A shard has one scan at a
+//! time, and other queries wait for it. So the engine reads as fast as it can, whatever the query does with the rows.
 
-pub mod state;
+pub mod columns;
 
-use std::io;
-use std::time::Duration;
+use std::collections::VecDeque;
 
+use crate::engine::Engine;
+use crate::engine::readers::{Delivery, ReadError, ReaderId};
+use crate::node::Node;
+use crate::node::clients::held::Held;
+use crate::node::clients::message::{Message, TaskResult};
+use crate::node::context::{Context, Flow, LateReply};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
 
-use crate::node::Node;
-use crate::node::clients::message::{Message, TaskResult};
-use crate::node::context::{Context, Flow, LateReply};
-use crate::store::Taker;
-use state::{Converted, Scan};
-
-/// Bytes that may wait for the engine before the next slice is taken.
-const AHEAD_BYTES_MAX: usize = 1 << 20;
-/// Longer blocks, which contain a long value, are converted on another thread.
-const INLINE_BYTES_MAX: usize = 32 << 10;
 /// The error if this node does not lead the shard, or has lost the replica in between.
 pub const MOVED: &str = "TRYAGAIN another node leads the shard";
 /// The error of a scan that cannot keep the old values of changed keys.
@@ -40,94 +33,78 @@ const NO_SPACE: &str =
 /// The error of a scan whose expansion has failed.
 const UNREADABLE: &str = "ERR the node cannot read the values on its disk; its log has the cause";
 
+/// A scan of shards whose snapshots have begun together.
+pub struct Scan {
+    /// Its reader.
+    pub reader: ReaderId,
+    /// The columns that the SQL engine has not fetched.
+    batches: VecDeque<Vec<u8>>,
+    /// Whether the SQL engine waits for the next columns.
+    is_awaited: bool,
+    /// How the reader has ended.
+    end: Option<Result<(), &'static str>>,
+}
+
+impl Scan {
+    /// Begins to read ahead.
+    pub fn begin(engine: &mut Engine<Held>, reader: ReaderId) -> Scan {
+        engine.pull(reader, 0);
+        Scan {
+            reader,
+            batches: VecDeque::new(),
+            is_awaited: false,
+            end: None,
+        }
+    }
+
+    /// Replies if the SQL engine waits for a batch, and pulls the next slice.
+    fn advance(&mut self, engine: &mut Engine<Held>, net: &mut Net<'_, Node>, conn: ConnId) {
+        let has_reply = !self.batches.is_empty() || self.end.is_some();
+        if self.is_awaited && has_reply {
+            self.is_awaited = false;
+            let result = match self.end {
+                Some(Err(error)) => TaskResult::Error(error.to_owned()),
+                _ => TaskResult::Bulk(self.batches.pop_front().unwrap_or_default()),
+            };
+            net.post(conn, Message::Done(result));
+        }
+        engine.pull(self.reader, self.batches.iter().map(Vec::len).sum());
+    }
+}
+
 /// REPL SQL FETCH: the next columns; an empty string after the last ones.
 pub fn fetch(ctx: &mut Context<'_, '_, '_>) -> Flow {
-    let conn = ctx.conn;
-    let Some(scan) = ctx.node.waiting.queries.scan(conn) else {
+    let Some(scan) = ctx.node.waiting.queries.scan(ctx.conn) else {
         return ctx.error("ERR no scan");
     };
     scan.is_awaited = true;
-    advance(ctx.node, ctx.net, conn);
+    scan.advance(&mut ctx.node.engine, ctx.net, ctx.conn);
     Flow::Later(LateReply::WHEN_DONE)
 }
 
-/// Replies if the engine waits for a batch, and schedules the next slice if few batches are left.
-pub fn advance(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
-    let Some(scan) = node.waiting.queries.scan(conn) else {
+/// Takes what the reader of a scan has delivered.
+pub fn on_delivery(cx: &mut Cx<'_, Node>, reader: ReaderId, delivery: Delivery) {
+    let Some((conn, scan)) = cx.app.waiting.queries.scan_of(reader) else {
         return;
     };
-    let is_idle = scan.converter.is_some() && !scan.is_scheduled;
-    let has_more = !scan.shards.is_empty() || scan.expansion.is_some() && scan.loss.is_none();
-    if scan.is_awaited && (!scan.batches.is_empty() || is_idle && !has_more) {
-        scan.is_awaited = false;
-        let result = match scan.loss {
-            Some(error) => TaskResult::Error(error.to_owned()),
-            None => TaskResult::Bulk(scan.batches.pop_front().unwrap_or_default()),
-        };
-        net.post(conn, Message::Done(result));
-    }
-    if is_idle && has_more && scan.batches.iter().map(Vec::len).sum::<usize>() < AHEAD_BYTES_MAX {
-        scan.is_scheduled = true;
-        net.call_later(Duration::ZERO, move |cx| take_slice(cx, conn));
-    }
-}
-
-fn take_slice(cx: &mut Cx<'_, Node>, conn: ConnId) {
-    let Some(scan) = cx.app.waiting.queries.scan(conn) else {
-        return;
-    };
-    scan.is_scheduled = false;
-    let keyspace = &mut cx.app.engine.keyspace;
-    let has_failed = |&shard: &u16| keyspace.has_snapshot_failed(shard, Taker::Query);
-    if scan.is_cancelled() {
-        scan.fail(keyspace, NO_SPACE);
-    } else if scan.shards.iter().any(has_failed) {
-        scan.fail(keyspace, NO_MEMORY);
-    }
-    let Some(mut converter) = scan.converter.take_if(|_| scan.loss.is_none()) else {
-        return advance(cx.app, &mut cx.net, conn);
-    };
-    let (shard, expansion) = scan.take_next();
-    let slice = cx.app.engine.next_scan_slice(shard, expansion);
-    scan.shards.pop_front_if(|_| slice.is_last);
-    let is_gathered = scan.shards.is_empty();
-    let is_long = slice.needs_disk() || slice.bytes() > INLINE_BYTES_MAX;
-    let convert = move || (converter.convert_slice(slice, is_gathered), converter);
-    let enqueue = move |cx: &mut Cx<'_, Node>,
-                        (converted, converter): (io::Result<Converted>, _)| {
-        if let Some(scan) = cx.app.waiting.queries.scan(conn) {
-            scan.converter = Some(converter);
-            match converted {
-                Ok(converted) => {
-                    scan.batches.extend(converted.batches);
-                    scan.expansion = converted.expansion;
-                }
-                Err(error) => {
-                    log::warn!("shard {shard}: a scan for SQL has failed: {error}");
-                    scan.fail(&mut cx.app.engine.keyspace, UNREADABLE);
-                }
-            }
+    match delivery {
+        Ok(output) => {
+            scan.batches.extend(output.blocks);
+            scan.end = output.is_last.then_some(Ok(()));
         }
-        advance(cx.app, &mut cx.net, conn);
-    };
-    match is_long {
-        true => cx.net.defer_to_thread(convert, enqueue),
-        false => enqueue(cx, convert()),
+        Err(error) => scan.end = Some(Err(error_text(&error))),
     }
+    scan.advance(&mut cx.app.engine, &mut cx.net, conn);
 }
 
-/// Ends a scan that may be incomplete.
-pub fn abandon(node: &mut Node, scan: &Scan) {
-    for &shard in &scan.shards {
-        node.engine.keyspace.abandon_snapshot(shard, Taker::Query);
-    }
-}
-
-/// A replica was replaced, and with it what a scan would still read.
-pub fn forget(node: &mut Node, shard: u16) {
-    let scans = node.waiting.queries.scans();
-    for scan in scans.filter(|scan| scan.shards.contains(&shard)) {
-        scan.shards.retain(|&it| it != shard);
-        scan.fail(&mut node.engine.keyspace, MOVED);
+fn error_text(error: &ReadError) -> &'static str {
+    match error {
+        ReadError::Replaced => MOVED,
+        ReadError::NoMemory => NO_MEMORY,
+        ReadError::NoSpace => NO_SPACE,
+        ReadError::Unreadable(cause) => {
+            log::warn!("a scan for SQL has failed: {cause}");
+            UNREADABLE
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! SQL and TABLE, which the engine computes, and what the engine requests of its node.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 
 use serde_json::{Value as Json, json};
 
@@ -10,13 +10,14 @@ use crate::command::id::CommandId;
 use crate::command::{parse, table};
 use crate::config::address::Address;
 use crate::engine::keyspace::Keyspace;
+use crate::engine::readers::Consumer;
 use crate::features::loans::cut;
 use crate::node::Node;
 use crate::node::context::{Context, Flow};
 use crate::node::sql::queries;
 use crate::node::sql::queries::state::Task;
-use crate::node::sql::scan::state::{Scan, Selection};
-use crate::node::sql::scan::{self, MOVED};
+use crate::node::sql::scan::columns::{Columns, Selection};
+use crate::node::sql::scan::{self, MOVED, Scan};
 use crate::shard::state::Clocks;
 use crate::store::Taker;
 use crate::store::columns::{ColumnReader, Table};
@@ -183,27 +184,26 @@ fn begin_scan(ctx: &mut Context<'_, '_, '_>, request: &[u8]) -> Result<(u64, u64
         check_readable(&mut engine.keyspace, shard, moment, clocks)?;
     }
     let mut index = 0;
-    let mut expansions = VecDeque::new();
     for &shard in &shards {
         index = engine.keyspace.begin_scan(shard, db, prefix);
-        // It keeps the cold values of the scan readable, also if a snapshot saves their deletion before its turn.
-        expansions.extend(engine.begin_expansion(shard));
         // Followers read their shares at the same index.
         engine.keyspace.announce(shard, index);
         if let Some((number, count)) = share {
             log::debug!("shard {shard}: SQL reads share {number} of {count} at index {index}");
         }
     }
-    let scan = Box::new(Scan::new(
-        shards.into_iter().collect(),
-        expansions,
+    let columns = Columns {
         parts,
-        listed.is_some(),
-    ));
+        is_numbered: listed.is_some(),
+    };
+    let reader = engine.begin_reader(
+        Consumer::Query,
+        shards.into_iter().collect(),
+        Some(Box::new(columns)),
+    );
     if let Some(task) = ctx.node.waiting.queries.task(ctx.conn) {
-        *task = Task::Scan(scan);
+        *task = Task::Scan(Scan::begin(engine, reader));
     }
-    scan::advance(ctx.node, ctx.net, ctx.conn);
     Ok((index, at_ms))
 }
 

@@ -9,7 +9,6 @@ use crate::node::context::{Context, Flow, LateReply};
 use crate::node::{Node, dump};
 use crate::reactor::app::Cx;
 use crate::wire::number::parse_u64;
-use crate::wire::rdb::write::Dialect;
 use crate::wire::request::Args;
 
 const NO_REPLICAS: &str = "ERR only redis-cli --rdb is supported; marline export --follow keeps another server up to date";
@@ -44,12 +43,8 @@ pub fn sync(ctx: &mut Context<'_, '_, '_>, _: Args<'_>) -> Flow {
     if !modes.rdb_only {
         return ctx.error(NO_REPLICAS);
     }
-    let dialect = match modes.reads_valkey_dumps {
-        true => Dialect::Valkey,
-        false => Dialect::Redis,
-    };
     let send = move |cx: &mut Cx<'_, Node>, begun: Result<(), String>| match begun {
-        Ok(()) => dump::send(cx, conn, dialect),
+        Ok(()) => dump::send(cx),
         Err(text) => cx.net.post(conn, Message::Done(TaskResult::Error(text))),
     };
     (ctx.net).call_later(Duration::ZERO, move |cx| {

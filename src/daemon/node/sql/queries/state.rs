@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::node::sql::scan::state::Scan;
+use crate::engine::readers::ReaderId;
+use crate::node::sql::scan::Scan;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
 
@@ -20,7 +21,7 @@ pub enum Task {
     /// It runs a query.
     Query(Running),
     /// It reads keys.
-    Scan(Box<Scan>),
+    Scan(Scan),
 }
 
 /// The client of a query.
@@ -100,12 +101,14 @@ impl Queries {
         }
     }
 
-    /// The scans of this node's keys.
-    pub fn scans(&mut self) -> impl Iterator<Item = &mut Scan> {
-        self.engines.values_mut().filter_map(|task| match task {
-            Task::Scan(scan) => Some(&mut **scan),
-            _ => None,
-        })
+    /// The scan with this reader, and its connection.
+    pub fn scan_of(&mut self, reader: ReaderId) -> Option<(ConnId, &mut Scan)> {
+        self.engines
+            .iter_mut()
+            .find_map(|(&conn, task)| match task {
+                Task::Scan(scan) if scan.reader == reader => Some((conn, scan)),
+                _ => None,
+            })
     }
 
     /// Removes the first query that may begin, of the user with the fewest running ones. Repeated queries run one at
