@@ -14,7 +14,6 @@
 pub mod bundle;
 
 use siphasher::sip::SipHasher13;
-use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
@@ -90,7 +89,7 @@ pub struct Layout {
     ever_spread: BTreeSet<Key>,
     /// Every division of the slots that there has ever been.
     ever_slots: BTreeSet<Slots>,
-    /// `None` until all members know it.
+    /// `None` in a stored layout of format 5, until its next step.
     pub extension: Option<Extension>,
 }
 
@@ -388,19 +387,13 @@ impl Layout {
         next
     }
 
-    /// The layout after a step up to the position `end`, which has left these keys in their shards.
-    pub fn after_step(
-        &self,
-        end: u64,
-        pinned: BTreeMap<Key, u16>,
-        (seed, at_ms): ((u64, u64), u64),
-    ) -> Layout {
+    /// The layout after a step up to the position `end`.
+    pub fn after_step(&self, end: u64, (seed, at_ms): ((u64, u64), u64)) -> Layout {
         let (mut next, old) = (self.clone(), self.boundary);
         if old.left == POSITIONS && old.preparing > 0 {
             next.seed = seed;
         }
         next.shards = self.shards_in_step();
-        next.to.pinned.extend(pinned);
         next.boundary = Boundary {
             version: old.version + 1,
             steps: old.steps + 1,

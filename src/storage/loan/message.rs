@@ -129,7 +129,7 @@ impl Contents {
     }
 }
 
-/// One byte has `lacks_space`, whether answers and exclusions follow, and `is_busy`. Earlier versions have fewer bits.
+/// One byte has `lacks_space`, whether answers and exclusions follow, and `is_busy`.
 impl Encoded for Contents {
     fn put(&self, out: &mut Vec<u8>) {
         self.images.put(out);

@@ -32,10 +32,7 @@ use crate::command::ranges::MAIN;
 use crate::command::session::RequestId;
 use crate::command::session::{decode_numbers, encode_numbers};
 use crate::slot;
-use crate::testing::buggify::{self, Size};
 
-/// While a member cannot copy in pieces, keys with larger values stay in their shard.
-const PINNED_BYTES: usize = 16 << 20;
 /// Keys that one call of a scan returns at most.
 const SCAN_KEYS: usize = 512;
 
@@ -93,13 +90,13 @@ pub enum Report {
 pub struct Departure {
     /// The position up to which it has searched.
     pub end: u64,
-    /// The keys that are too large, in a layout without an extension.
-    pub pinned: BTreeSet<Key>,
+    /// Always empty: version 29 of the protocol has the place of a set here.
+    pub unused: BTreeSet<Key>,
     /// By session: the encoded numbers that all shards have to finish.
     pub finished: BTreeMap<u64, Key>,
     /// Number of all keys in the shard.
     pub keys: u64,
-    /// Its report, in a layout with an extension.
+    /// Its report on a large bundle.
     pub report: Trailing<Report>,
 }
 
@@ -122,7 +119,7 @@ encoded! {
         0 => Large(bundle, bytes), 1 => Pieces(pieces), 2 => Lost, 3 => Outrun, 4 => Purge(end),
     }
 }
-encoded! { struct Departure { end, pinned, finished, keys, report } if Departure::is_valid }
+encoded! { struct Departure { end, unused, finished, keys, report } if Departure::is_valid }
 
 /// A key that may leave: the position and the name of its bundle, and the key.
 type Candidate<'k> = (u64, &'k [u8], &'k [u8]);
@@ -346,13 +343,9 @@ impl Databases {
             let bytes: usize = entries.map(|it| it.1.value_bytes()).sum();
             let listed = self.listing().and_then(|it| it.get(name));
             let crowded = listed.filter(|it| it.is_crowded());
-            if layout.extension.is_none() && bytes > buggify::size(Size::MovedKey, PINNED_BYTES) {
-                found.pinned.insert(key.into());
-                continue;
-            }
             let is_large = crowded.is_some() || bytes > bundle_bytes_max();
             // Two large bundles have the same position once in 2^38 pairs. The second one then takes a long step.
-            if is_large && layout.extension.is_some() && copied.is_none() {
+            if is_large && copied.is_none() {
                 let own = (bytes + same.len() * key.len()) as u64;
                 let factor = crowded.map_or(1, |it| it.count.div_ceil(it.keys.len()) as u64);
                 found.report.0 = Some(Report::Large(layout.bundle_of(key), own * factor));

@@ -23,6 +23,13 @@ fn draw_move(rng: &mut Rng) -> Move {
     }
 }
 
+/// The layout with keys that stay in their shards, as stored ones of format 5 have them.
+fn pinning(layout: &Layout, keys: impl IntoIterator<Item = (Key, u16)>) -> Layout {
+    let mut layout = layout.clone();
+    layout.to.pinned.extend(keys);
+    layout
+}
+
 #[test]
 fn only_a_step_changes_an_owner_and_only_that_of_a_key_which_it_locks() {
     let mut rng = Rng::with_seed(crate::settings::seed());
@@ -57,7 +64,7 @@ fn only_a_step_changes_an_owner_and_only_that_of_a_key_which_it_locks() {
                     .filter(|key| layout.moves_in(&positions, key) && rng.u8(..20) == 0);
                 let pinned: BTreeMap<Key, u16> =
                     large.map(|key| (key.clone(), layout.owner(key))).collect();
-                layout.after_step(positions.end, pinned, ((rng.u64(..), 0), 0))
+                pinning(&layout, pinned).after_step(positions.end, ((rng.u64(..), 0), 0))
             };
             for key in &keys {
                 let (old, new) = (layout.owner(key), next.owner(key));
@@ -110,7 +117,7 @@ fn the_records_of_a_move_and_the_owners_that_they_give_never_change() {
         let pinned = layout
             .moves_in(&positions, &large)
             .then(|| (large.clone(), layout.owner(&large)));
-        layout = layout.after_step(positions.end, pinned.into_iter().collect(), ((1, 2), 7));
+        layout = pinning(&layout, pinned).after_step(positions.end, ((1, 2), 7));
         lines.extend((0..20).map(|it| layout.owner(format!("c:{it}").as_bytes()).to_string()));
         let claim = Claim {
             extent: Extent::Step(positions.start, positions.end),
@@ -142,7 +149,7 @@ fn the_records_of_bundles_and_the_owners_that_they_give_never_change() {
     while !layout.moves.is_empty() {
         let end = layout.next_positions(POSITIONS).end;
         let pinned = (end > 0).then(|| (key("{c:1}large"), 0));
-        layout = layout.after_step(end, pinned.into_iter().collect(), times);
+        layout = pinning(&layout, pinned).after_step(end, times);
     }
     layout = layout
         .extended(8)
@@ -153,11 +160,7 @@ fn the_records_of_bundles_and_the_owners_that_they_give_never_change() {
     assert_eq!(layout.moves, [Move::Unite, Move::Gather(key("c:"))]);
     let (bundle, mut records, mut lines) = (Bundle::Tag(key("c:1")), Vec::new(), String::new());
     while !layout.moves.is_empty() {
-        layout = layout.after_step(
-            layout.next_positions(POSITIONS / 2).end,
-            BTreeMap::new(),
-            times,
-        );
+        layout = layout.after_step(layout.next_positions(POSITIONS / 2).end, times);
         let owners =
             |tag| ["a", "b", "large"].map(|it| layout.owner(format!("{{c:{tag}}}{it}").as_bytes()));
         assert!(!layout.is_by_tag() || (0..8).map(owners).all(|[a, b, c]| a == b && b == c));
@@ -207,11 +210,7 @@ fn a_hidden_tag_counts_an_expired_key_that_an_earlier_move_has_left() {
         .accept(&Move::Reshard(3), 10)
         .unwrap();
     while !layout.moves.is_empty() {
-        layout = layout.after_step(
-            layout.next_positions(POSITIONS).end,
-            BTreeMap::new(),
-            ((1, 2), 30),
-        );
+        layout = layout.after_step(layout.next_positions(POSITIONS).end, ((1, 2), 30));
     }
     let action = Action::Put {
         event: Event::Restore,

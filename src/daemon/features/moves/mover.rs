@@ -317,12 +317,6 @@ fn fitting(
 /// Logs the keys that a step leaves in their shards, and the end of a move.
 fn report(layout: &Layout, handover: &Handover) {
     let shown = |name: &[u8]| name[..name.len().min(100)].escape_ascii().to_string();
-    for (key, shard) in &handover.pinned {
-        log::warn!(
-            "the key \"{}\" stays in shard {shard} until the next move: it has more than 16 MiB",
-            shown(key)
-        );
-    }
     if let Some((bundle, shard, hindrance)) = &handover.advance.stayed {
         let (name, reason) = (shown(bundle.name()), hindrance.text());
         log::warn!("the keys with the name or tag \"{name}\" stay in shard {shard}: {reason}");

@@ -12,13 +12,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::step::copying::Advance;
-use crate::command::codec::{Encoded, Key};
+use crate::command::codec::Encoded;
 use crate::command::encode::{self, Change};
 use crate::command::layout::Layout;
 use crate::command::loan::Record;
 use crate::command::op::Op;
 use crate::command::session::united_numbers;
-use crate::compact::CollectMap;
 use crate::directory::formats::layout_format;
 use crate::engine::keyspace::KeyChanges;
 use crate::features::eviction;
@@ -97,8 +96,6 @@ pub struct Handover {
     pub gains: Vec<i64>,
     /// Bytes of the keys that move, or are copied.
     pub bytes: u64,
-    /// The keys that stay where they are, because a member cannot copy them in pieces.
-    pub pinned: BTreeMap<Key, u16>,
 }
 
 impl Handover {
@@ -114,18 +111,9 @@ impl Handover {
         let departures: Vec<&Departure> = found.iter().map(|it| it.0).collect();
         let advance = Advance::of(layout, &departures, lacks_space);
         let end = advance.end;
-        let all_pinned = (0..)
-            .zip(found)
-            .flat_map(|(shard, it)| it.0.pinned.iter().map(move |key| (key.clone(), shard)));
-        let pinned: BTreeMap<Key, u16> = all_pinned
-            .filter(|it| layout.position(&it.0) < end)
-            .collect_map();
         let next = Arc::new(
-            (layout.with_copying(advance.copying.clone(), advance.stayed.as_ref())).after_step(
-                end,
-                pinned.clone(),
-                ((first, second), node.engine.at_ms()),
-            ),
+            (layout.with_copying(advance.copying.clone(), advance.stayed.as_ref()))
+                .after_step(end, ((first, second), node.engine.at_ms())),
         );
         let mut gains = vec![0; found.len()];
         if let Some((shard, _)) = advance.records {
@@ -135,7 +123,6 @@ impl Handover {
             changes: first_changes(layout, &next, &departures, &advance),
             gains,
             bytes: advance.bytes,
-            pinned,
             advance,
             next: Arc::clone(&next),
         };
