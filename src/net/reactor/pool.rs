@@ -1,4 +1,5 @@
 //! Thread pool for blocking and long jobs: a fixed number of named threads, started by the first job.
+//! If the system refuses a thread, each later job tries again. While the pool has none, its caller runs the job.
 //!
 //! A job delivers its own result (through the reactor's inbox), so the pool only runs closures, first in, first out.
 //! When the pool is dropped, waiting jobs are dropped and its threads end. A panic in a job ends the process in release
@@ -9,6 +10,7 @@
 )]
 
 use std::collections::VecDeque;
+use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
@@ -25,6 +27,8 @@ const LOW_PRIORITY: i32 = 5;
 /// How long a thread with a low priority runs before it yields.
 const SLICE: Duration = Duration::from_micros(700);
 
+/// The stack of a thread, as the standard library chooses it.
+const STACK_BYTES: usize = 2 << 20;
 /// The stack of a thread that does not recurse. `ulimit -d` also counts the part that is never used.
 pub(super) const SMALL_STACK_BYTES: usize = 512 << 10;
 
@@ -43,7 +47,11 @@ pub struct Pool {
     name: &'static str,
     shared: Arc<Shared>,
     threads: usize,
-    started: bool,
+    /// The threads that are running.
+    started: usize,
+    /// Whether the last attempt to start one has failed, which is logged once.
+    has_failed: bool,
+    stack_bytes: usize,
     has_low_priority: bool,
     is_frugal: bool,
 }
@@ -72,7 +80,9 @@ impl Pool {
                 changed: Condvar::new(),
             }),
             threads: threads.max(1),
-            started: false,
+            started: 0,
+            has_failed: false,
+            stack_bytes: STACK_BYTES,
             has_low_priority: false,
             is_frugal: false,
         }
@@ -87,44 +97,51 @@ impl Pool {
     /// The same pool, for jobs that do not recurse. Its threads have small stacks, and keep no freed allocations.
     pub fn frugal(mut self) -> Self {
         self.is_frugal = true;
+        self.stack_bytes = SMALL_STACK_BYTES;
         self
     }
 
     /// Queues `job`.
     pub fn spawn(&mut self, job: Job) {
-        if !self.started {
-            self.started = true;
-            self.start();
+        while self.started < self.threads {
+            if let Err(error) = self.start_thread() {
+                if !self.has_failed {
+                    error!(
+                        "cannot start thread {}-{}: {error}",
+                        self.name, self.started
+                    );
+                }
+                self.has_failed = true;
+                break;
+            }
+            self.has_failed = false;
+            self.started += 1;
+        }
+        if self.started == 0 {
+            // No later job may come, and a client may wait for this one.
+            return run(job);
         }
         self.shared.lock().jobs.push_back(job);
         self.shared.changed.notify_one();
     }
 
-    fn start(&self) {
-        for number in 0..self.threads {
-            let (shared, has_low_priority) = (Arc::clone(&self.shared), self.has_low_priority);
-            let is_frugal = self.is_frugal;
-            let builder = match is_frugal {
-                true => thread::Builder::new().stack_size(SMALL_STACK_BYTES),
-                false => thread::Builder::new(),
-            };
-            let started = builder
-                .name(format!("{}-{number}", self.name))
-                .spawn(move || {
-                    if has_low_priority {
-                        // After a failure, the thread only competes with the reactor.
-                        let _ = rustix::process::nice(LOW_PRIORITY);
-                        return shared.work_in_slices();
-                    }
-                    match is_frugal {
-                        true => allocator::without_thread_cache(|| shared.work()),
-                        false => shared.work(),
-                    }
-                });
-            if let Err(error) = started {
-                error!("cannot start thread {}-{number}: {error}", self.name);
+    fn start_thread(&self) -> io::Result<()> {
+        let shared = Arc::clone(&self.shared);
+        let has_low_priority = self.has_low_priority;
+        let is_frugal = self.is_frugal;
+        let work = move || {
+            if has_low_priority {
+                // After a failure, the thread only competes with the reactor.
+                let _ = rustix::process::nice(LOW_PRIORITY);
+                return shared.work_in_slices();
             }
-        }
+            match is_frugal {
+                true => allocator::without_thread_cache(|| shared.work()),
+                false => shared.work(),
+            }
+        };
+        let builder = thread::Builder::new().name(format!("{}-{}", self.name, self.started));
+        builder.stack_size(self.stack_bytes).spawn(work).map(drop)
     }
 }
 
@@ -188,5 +205,27 @@ impl Shared {
                 .wait(queue)
                 .unwrap_or_else(PoisonError::into_inner);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use super::*;
+
+    fn thread_of_next_job(pool: &mut Pool) -> thread::Thread {
+        let (sender, receiver) = mpsc::channel();
+        pool.spawn(Box::new(move || sender.send(thread::current()).unwrap()));
+        receiver.recv_timeout(Duration::from_secs(60)).unwrap()
+    }
+
+    #[test]
+    fn a_job_runs_without_a_thread_and_the_next_one_starts_the_pool() {
+        let mut pool = Pool::new("test", 1);
+        pool.stack_bytes = isize::MAX as usize / 2;
+        assert_eq!(thread_of_next_job(&mut pool).id(), thread::current().id());
+        pool.stack_bytes = STACK_BYTES;
+        assert_eq!(thread_of_next_job(&mut pool).name(), Some("test-0"));
     }
 }
