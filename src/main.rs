@@ -76,6 +76,10 @@ fn main() {
         check_variables();
         marline::testing::failpoint::set_exit(|reason, _| process::fail(EXIT_FAILURE, reason));
     }
+    // The programs that a worker starts keep the setting of the machine.
+    if command != "work" {
+        allocator::refuse_huge_pages();
+    }
     exit(match command {
         "node" => process::run(rest),
         "import" => tools::subcommands::run(Tool::Import, rest),

@@ -57,6 +57,15 @@ pub fn register(allocator: &'static Cap<Allocator>) {
     ALLOCATOR.get_or_init(|| allocator);
 }
 
+/// Turns transparent huge pages off for this process and its children. The kernel would otherwise fill up the pages
+/// that the allocator has returned, and the process would grow while it is idle.
+pub fn refuse_huge_pages() {
+    #[cfg(target_os = "linux")]
+    if let Err(error) = nix::sys::prctl::set_thp_disable(true) {
+        log::debug!("cannot turn off transparent huge pages: {error}");
+    }
+}
+
 /// Bytes that were requested and are not freed; 0 if no allocator is registered.
 #[inline]
 pub fn requested_bytes() -> usize {

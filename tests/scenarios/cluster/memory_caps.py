@@ -2,11 +2,13 @@
 
 import concurrent.futures
 import contextlib
+import pathlib
 import random
 import re
 import ssl
 import threading
 
+from support.balancer import Balancer
 from support.caps import MEBIBYTE, container, containers, ulimit
 from support.cluster import Cluster
 from support.deployment import OOM, Error, expect, has_reply, info, pipeline, script, transaction
@@ -47,6 +49,14 @@ def fill_and_empty(prefix, least_mebibytes):
             check(least_mebibytes <= accepted < 399, f"{accepted} MiB of {name} are accepted")
             expect(client, ("EXISTS 0", 1), ("SAVE", "OK"), ("FLUSHALL", "OK"))
             eventually(lambda: int(info(node, "memory")["used_memory_rss"]) < 100 * MEBIBYTE, "no memory is free")
+
+
+@scenario(only_marline=True, quick=True)
+def a_node_and_a_balancer_get_no_transparent_huge_pages(server):
+    with Balancer([server]) as balancer:
+        for process in (server.process, balancer.process):
+            status = pathlib.Path(f"/proc/{process.pid}/status").read_text()
+            equal(re.findall(r"THP_enabled:\s*(\d)", status), ["0"])
 
 
 @scenario(only_marline=True, seconds=200)
