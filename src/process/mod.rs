@@ -426,7 +426,7 @@ fn listen_http(reactor: &mut Reactor<MioBackend, Node>, addr: SocketAddr, is_cho
 /// member. Without systemd, this has no effect.
 fn notify_when_ready(cx: &mut Cx<'_, Node>) {
     let may_be_copy = cx.app.peers.as_ref().is_some_and(|it| it.own.may_be_copy);
-    if cx.app.is_loading() || may_be_copy {
+    if cx.app.engine.is_loading() || may_be_copy {
         cx.net.call_later(LOADING_INTERVAL, notify_when_ready);
     } else if cx.app.fatal().is_none() {
         systemd::notify("READY=1");

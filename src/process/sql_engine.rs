@@ -167,7 +167,7 @@ struct Launch {
 fn start_when_ready(cx: &mut Cx<'_, Node>, launch: Arc<Launch>) {
     let peers = cx.app.peers.as_ref();
     let has_map = !cx.app.is_clustered() || peers.is_some_and(|peers| peers.map.is_some());
-    if cx.app.is_loading() || !has_map {
+    if cx.app.engine.is_loading() || !has_map {
         let again = move |cx: &mut Cx<'_, Node>| start_when_ready(cx, launch);
         cx.net.call_later(READY_INTERVAL, again);
         return;

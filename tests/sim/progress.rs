@@ -99,7 +99,7 @@ fn keys(world: &World) -> Vec<String> {
 fn sent_snapshots(world: &World) -> u64 {
     let peers = world
         .nodes()
-        .filter_map(|node| world.node(node)?.peers.as_ref());
+        .filter_map(|node| world.node(node)?.cluster.peers());
     peers.map(|peers| peers.snapshots.sent).sum()
 }
 

@@ -168,7 +168,7 @@ impl Machine {
         let Some(state) = self.process.as_ref().map(Reactor::app) else {
             return;
         };
-        let is_member = state.peers.as_ref().is_none_or(|peers| {
+        let is_member = state.cluster.peers().is_none_or(|peers| {
             let map = peers.map.as_ref().filter(|_| !peers.own.is_removed);
             map.is_some_and(|map| map.nodes.contains_key(&peers.own.node))
         });

@@ -58,8 +58,9 @@ pub fn on_no_leader(cx: &mut Cx<'_, Node>, ticket: &Ticket) {
         (Some(_), true) => {
             let id = command.ticket.id;
             cx.app
-                .peers
-                .iter_mut()
+                .cluster
+                .peers_mut()
+                .into_iter()
                 .for_each(|peers| peers.session.on_unknown(ticket.shard, id));
             let error = encoded(ticket.format, |it| it.error(answer::UNKNOWN.text));
             on_reply(cx, ticket.conn, (Outcome::Unknown, &error));
@@ -98,7 +99,7 @@ fn abandon(cx: &mut Cx<'_, Node>, conn: ConnId) {
 pub fn give_up(cx: &mut Cx<'_, Node>, conn: ConnId) {
     let command = cx.app.waiting.blocked.commands.get(&conn);
     let command = command.filter(|it| !resolve::is_put_back(it.ticket.command));
-    let (Some(command), Some(peers)) = (command, &mut cx.app.peers) else {
+    let (Some(command), Some(peers)) = (command, cx.app.cluster.peers_mut()) else {
         return;
     };
     let (shard, unblock) = (command.ticket.shard, Message::Unblock(command.client));
@@ -225,7 +226,7 @@ pub fn advance(cx: &mut Cx<'_, Node>, handle: Handle) -> bool {
 /// Submits the command that puts back an element.
 fn put_back(cx: &mut Cx<'_, Node>, mut ticket: Ticket, args: Args<'_>, handle: Handle) {
     if cx.app.has_loans() {
-        ticket.shard = cx.app.owners().of_key(args.at(1));
+        ticket.shard = cx.app.engine.owners().of_key(args.at(1));
     }
     let spec = resolve::command(args).expect("the node has built the command");
     run::resume(cx.app, &mut cx.net, ticket, |ctx| {
@@ -248,7 +249,7 @@ fn retry(cx: &mut Cx<'_, Node>, conn: ConnId, handle: Handle) {
         return;
     };
     let (ticket, args) = (command.ticket, command.args.clone());
-    let is_here = cx.app.peers.is_none() || route::runs_here(cx.app, ticket.shard);
+    let is_here = cx.app.cluster.is_none() || route::runs_here(cx.app, ticket.shard);
     // The response of an earlier leader was lost.
     let kept = ticket
         .id
@@ -300,8 +301,8 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
         match command.state {
             State::New | State::Due | State::Running | State::Withdrawing => false,
             State::Here => node
-                .peers
-                .as_ref()
+                .cluster
+                .peers()
                 .is_some_and(|peers| is_replaced(peers.own.node)),
             State::On(leader) => is_replaced(leader),
         }

@@ -29,7 +29,7 @@ const REPORT_TICKS: u64 = 10;
 /// At every tick: logs what has changed.
 pub fn tick(cx: &mut Cx<'_, Node>) {
     let now = cx.net.now();
-    let Some(peers) = &mut cx.app.peers else {
+    let Some(peers) = cx.app.cluster.peers_mut() else {
         return;
     };
     let mut has_changed = false;
@@ -40,7 +40,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
         }
         None if peers.ticks.is_multiple_of(REPORT_TICKS) && peers.ticks > 0 => {
             let reason = waiting_reason(cx.app);
-            if let Some(peers) = &mut cx.app.peers
+            if let Some(peers) = cx.app.cluster.peers_mut()
                 && peers.membership.health.waiting != reason
             {
                 log::warn!("waiting: {reason}");
@@ -117,7 +117,9 @@ fn failure<'p>(peers: &'p Peers, address: &Address) -> &'p str {
 /// Reports how many shards lack a majority, if that or the advice has changed.
 fn check_shards(node: &mut Node) {
     let (doctor, values) = (node.command_line("doctor"), &node.config.values);
-    let Some(peers) = &mut node.peers else { return };
+    let Some(peers) = node.cluster.peers_mut() else {
+        return;
+    };
     let Some(map) = &peers.map else { return };
     let health = &mut peers.membership.health;
     let missing: Vec<NodeId> = health.outages.keys().copied().collect();
@@ -158,7 +160,7 @@ fn check_shards(node: &mut Node) {
 /// Why this node, which belongs to no cluster, still waits.
 pub fn waiting_reason(node: &Node) -> String {
     let options = &node.config.options;
-    let Some(peers) = &node.peers else {
+    let Some(peers) = node.cluster.peers() else {
         return String::new();
     };
     if let Some(reason) = super::peers::identity::certificate_error(node) {

@@ -106,7 +106,8 @@ fn note_unlogged(node: &mut Node, reply: &HeldReply) {
     // Merged replies have only the id of their first request.
     if reply.count > 1
         && let Some(id) = ticket.id.filter(|it| it.is_of_balancer())
-        && let (Some(client), Some(peers)) = (node.clients.get(ticket.conn), &mut node.peers)
+        && let (Some(client), Some(peers)) =
+            (node.clients.get(ticket.conn), node.cluster.peers_mut())
     {
         let last = id.number.max(client.connection.last_number);
         (peers.unlogged).add(peers.ticks, id.session, id.number..last + 1);

@@ -86,7 +86,7 @@ pub fn start(cx: &mut Cx<'_, Node>, stored: Option<Map>) {
     peers.session = OwnSession::new(cx.net.random());
     // A standalone node that becomes a cluster has been ready all along.
     (peers.readiness.unready).take_if(|_| cx.app.engine.is_founding());
-    cx.app.peers = Some(peers);
+    cx.app.cluster.0 = Some(peers);
     cx.app.clients.number_as_member();
     cx.app.engine.batches.split();
     match map {
@@ -108,7 +108,7 @@ pub fn found(cx: &mut Cx<'_, Node>) -> bool {
 /// Ten times a second, if the node belongs to a cluster.
 pub fn tick(cx: &mut Cx<'_, Node>) {
     renewal::tick(cx);
-    if cx.app.peers.is_none() {
+    if cx.app.cluster.is_none() {
         return;
     }
     if repair::pending(cx.app).is_some() {
@@ -144,7 +144,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     wait::follower::tick(cx.app, cx.net.now());
     leader_transfer::advance(cx.app);
     failover::tick(cx);
-    let Some(peers) = &mut cx.app.peers else {
+    let Some(peers) = cx.app.cluster.peers_mut() else {
         return;
     };
     peers.ticks += 1;
@@ -162,7 +162,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
 
 /// Acts on what has happened on the links since the last call.
 pub fn process_link_events(cx: &mut Cx<'_, Node>) {
-    let Some(peers) = &mut cx.app.peers else {
+    let Some(peers) = cx.app.cluster.peers_mut() else {
         return;
     };
     let links = peers.links.iter();
@@ -191,7 +191,7 @@ pub fn process_link_events(cx: &mut Cx<'_, Node>) {
 }
 
 fn on_link_lost(cx: &mut Cx<'_, Node>, id: LinkId, may_have_crashed: bool) {
-    let peers = cx.app.peers.as_mut();
+    let peers = cx.app.cluster.peers_mut();
     if let Some(lost) = peers.and_then(|peers| peers.links.release(id)) {
         report_unreachable(&mut cx.app.engine.keyspace, lost);
         snapshot_send::on_link_lost(cx.app, lost);
@@ -213,14 +213,14 @@ fn report_unreachable(keyspace: &mut Keyspace, lost: NodeId) {
 }
 
 fn next_event(node: &mut Node, id: LinkId) -> Option<LinkEvent> {
-    let links = &mut node.peers.as_mut()?.links;
+    let links = &mut node.cluster.peers_mut()?.links;
     links.get_mut(id)?.events.pop_front()
 }
 
 /// Sends everything that this turn has for other nodes. A standalone node only gives up the writes of closed clients.
 #[inline]
 pub fn flush(cx: &mut Cx<'_, Node>) {
-    if cx.app.peers.is_some() {
+    if cx.app.cluster.is_some() {
         flush_as_member(cx);
     } else if !cx.app.waiting.fences.closed.is_empty() {
         responses::give_up_closed(cx);
@@ -248,7 +248,7 @@ fn flush_as_member(cx: &mut Cx<'_, Node>) {
     subscriptions::announce(cx.app);
     wait::follower::flush(cx.app, cx.net.now());
     feeds::flush(cx);
-    let (engine, Some(peers)) = (&mut cx.app.engine, &mut cx.app.peers) else {
+    let (engine, Some(peers)) = (&mut cx.app.engine, cx.app.cluster.peers_mut()) else {
         return;
     };
     let memory_bytes = cx.app.memory.account.bytes_max();
@@ -273,7 +273,7 @@ fn flush_as_member(cx: &mut Cx<'_, Node>) {
     peers.send_changed();
     peers.announce_message_count(cx.net.now(), &cx.app.lifecycle.run_id);
     pubsub::takeover::flush(cx.app, &mut cx.net);
-    let Some(peers) = &mut cx.app.peers else {
+    let Some(peers) = cx.app.cluster.peers_mut() else {
         return;
     };
     let links = peers.links.iter_mut();
@@ -295,7 +295,7 @@ pub fn remove_session(cx: &mut Cx<'_, Node>, conn: ConnId) {
     if let Some(sender) = peers::inbound::sender_on(cx.app, conn) {
         eviction::full::forget(cx.app, sender);
     }
-    let Some(peers) = &mut cx.app.peers else {
+    let Some(peers) = cx.app.cluster.peers_mut() else {
         return;
     };
     peers.forwarded.remove_link(conn);

@@ -31,25 +31,26 @@ use super::route;
 
 /// Whether a pause of this node would stop all writes of the cluster. During an upgrade, it stays on this node.
 pub fn reaches_all_shards(node: &Node) -> bool {
-    node.is_cluster_upgraded() || node.leads_all_shards()
+    node.cluster.is_cluster_upgraded() || node.leads_all_shards()
 }
 
 /// Passes the state of this node, which the present `command` has changed, to the other nodes. Replies with `OK`.
 pub fn spread(ctx: &mut Context<'_, '_, '_>, command: CommandId) -> Flow {
-    let can_ask =
-        !route::has_no_map(ctx.node) && !ctx.node.is_loading() && ctx.node.is_cluster_upgraded();
+    let can_ask = !route::has_no_map(ctx.node)
+        && !ctx.node.engine.is_loading()
+        && ctx.node.cluster.is_cluster_upgraded();
     if ctx.in_transaction || !can_ask {
         ctx.reply.ok();
         return Flow::Continue;
     }
     let is_alone =
-        (ctx.node.peers.as_mut()).is_some_and(|peers| peers.other_links().next().is_none());
+        (ctx.node.cluster.peers_mut()).is_some_and(|peers| peers.other_links().next().is_none());
     if is_alone && command == CommandId::ClientPause {
         let ticket = ctx.reserve_reply(command, 0);
         ask_leaders(ctx.node, ctx.net.now(), ticket);
         return Flow::Barrier;
     }
-    let request = frames::command(&[PAUSE, &ctx.node.pause_state(ctx.net.now())]);
+    let request = frames::command(&[PAUSE, &ctx.node.waiting.pause_state(ctx.net.now())]);
     let ok = encoded(ctx.reply.format(), |reply| reply.simple("OK"));
     match broadcast::send_to_all(ctx, command, request.args(), (0, Vec::new()), Some(ok)) {
         Flow::Pending => Flow::Barrier,
@@ -59,9 +60,12 @@ pub fn spread(ctx: &mut Context<'_, '_, '_>, command: CommandId) -> Flow {
 
 /// Answers a client's CLIENT PAUSE as soon as the leaders of all shards have confirmed it.
 pub fn ask_leaders(node: &mut Node, now: Nanos, ticket: Ticket) {
-    let shards = node.owners().shards();
-    let message = Message::Pause(&node.pause_state(now)).encode();
-    let peers = node.peers.as_mut().expect("only a cluster has leaders");
+    let shards = node.engine.owners().shards();
+    let message = Message::Pause(&node.waiting.pause_state(now)).encode();
+    let peers = node
+        .cluster
+        .peers_mut()
+        .expect("only a cluster has leaders");
     let purpose = Purpose::Split {
         ticket,
         is_write: false,
@@ -78,7 +82,7 @@ pub fn ask_leaders(node: &mut Node, now: Nanos, ticket: Ticket) {
 
 /// PAUSE, on the leader of a shard. Like the reply to a write, its reply shows that this node still leads.
 pub fn serve(ctx: &mut Context<'_, '_, '_>, shard: u16, state: &[u8]) -> Flow {
-    ctx.node.merge_pause_state(ctx.net, state);
+    ctx.node.waiting.merge_pause_state(ctx.net, state);
     run::effect(ctx, CommandId::Repl, shard, |ctx| {
         ctx.node.engine.keyspace.see_all();
         ctx.reply.ok();
@@ -91,15 +95,20 @@ pub fn announce(node: &mut Node, now: Nanos) {
     if stamps == Stamps::default() {
         return;
     }
-    let is_announced = (node.peers.as_mut()).is_none_or(|it| {
+    let is_announced = (node.cluster.peers_mut()).is_none_or(|it| {
         it.other_links()
             .all(|(_, link)| link.announced.pause == stamps)
     });
-    if is_announced || !node.is_cluster_upgraded() {
+    if is_announced || !node.cluster.is_cluster_upgraded() {
         return;
     }
-    let request = frames::command(&[PAUSE, &node.pause_state(now)]);
-    for (_, link) in node.peers.iter_mut().flat_map(|peers| peers.other_links()) {
+    let request = frames::command(&[PAUSE, &node.waiting.pause_state(now)]);
+    for (_, link) in node
+        .cluster
+        .peers_mut()
+        .into_iter()
+        .flat_map(|peers| peers.other_links())
+    {
         if std::mem::replace(&mut link.announced.pause, stamps) != stamps {
             frames::put_request(&mut link.requests, Head::of_node(0), request.args());
         }

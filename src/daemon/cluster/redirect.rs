@@ -41,7 +41,7 @@ pub(super) fn moved(
     shard: u16,
 ) -> Option<String> {
     let node = &*ctx.node;
-    let peers = node.peers.as_ref().filter(|_| !ctx.is_typed)?;
+    let peers = node.cluster.peers().filter(|_| !ctx.is_typed)?;
     let is_stopping = matches!(node.lifecycle.stopping, Stopping::HandingOver(_));
     if !(is_stopping || peers.notices.is_departing()) {
         return None;

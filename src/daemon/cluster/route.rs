@@ -130,9 +130,9 @@ pub fn forward(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> Fl
 
 /// The receiver checks again that it has all keys. Of a command on all keys, it executes the part of its shard.
 fn check_received(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> Route {
-    match unit.reach(ctx.node.owners()) {
+    match unit.reach(ctx.node.engine.owners()) {
         reach if reach == Reach::All || reach.is_within(shard) => Route::Here(Place::Leader(shard)),
-        _ if ctx.node.owners().layout().is_some() => Route::Here(Place::Leader(shard)),
+        _ if ctx.node.engine.owners().layout().is_some() => Route::Here(Place::Leader(shard)),
         _ if shard == MAIN && ctx.node.has_loans() && unit.spec.id != CommandId::Migrate => {
             Route::Here(Place::Leader(shard))
         }
@@ -167,7 +167,7 @@ fn shard_of(
     args: Args<'_>,
     step: &Step<'_>,
 ) -> Result<u16, Route> {
-    let (spec, reach) = (unit.spec, unit.reach(ctx.node.owners()));
+    let (spec, reach) = (unit.spec, unit.reach(ctx.node.engine.owners()));
     if has_typed_error(ctx, unit) {
         return Err(Route::Here(Place::Node));
     }
@@ -186,7 +186,8 @@ fn shard_of(
         (Reach::One(shard), _) => shard,
         (Reach::Any, _) => 0,
         (Reach::All, Step::Data(Ok(Command::Many(Many::Scan { cursor, .. })))) => {
-            let shard = Some(cursor_shard(*cursor)).filter(|&it| it < ctx.node.owners().shards());
+            let shard =
+                Some(cursor_shard(*cursor)).filter(|&it| it < ctx.node.engine.owners().shards());
             return shard.ok_or(Route::Here(Place::Node));
         }
         (Reach::All, Step::Data(Ok(_))) => {
@@ -229,7 +230,7 @@ fn is_local_query(ctx: &mut Context<'_, '_, '_>, step: &Step<'_>) -> bool {
 
 /// Whether a command runs in `main` on borrowed keys, and not in parts.
 fn borrows(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>, reach: Reach) -> bool {
-    let layout = ctx.node.owners().layout();
+    let layout = ctx.node.engine.owners().layout();
     match reach {
         Reach::All => {
             unit.needs.may_write
@@ -239,10 +240,10 @@ fn borrows(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>, reach: Reach) -> bool {
                     Work::Command(_, Step::Data(Ok(Command::Many(Many::Scan { cursor, .. }))))
                         if cursor_shard(*cursor) == ALL_SLOTS =>
                     {
-                        ctx.node.owners().shards() <= SHARDS_MAX
+                        ctx.node.engine.owners().shards() <= SHARDS_MAX
                     }
                     Work::Command(_, Step::Data(Ok(Command::Many(Many::Keys { .. }))))
-                        if ctx.node.is_cluster_upgraded() =>
+                        if ctx.node.cluster.is_cluster_upgraded() =>
                     {
                         true
                     }
@@ -250,6 +251,7 @@ fn borrows(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>, reach: Reach) -> bool {
                         layout.is_some()
                             || ctx
                                 .node
+                                .cluster
                                 .place()
                                 .is_some_and(|(map, _)| map.growth.is_some())
                     }
@@ -301,7 +303,7 @@ fn route_stale_read(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) 
     {
         return None;
     }
-    if !replica.has_caught_up() && !isolation::lacks_quorum(ctx.node.peers.as_ref()?, shard) {
+    if !replica.has_caught_up() && !isolation::lacks_quorum(ctx.node.cluster.peers()?, shard) {
         let waits = Route::Done(Flow::Waits(Reason::Leader));
         return replica.leader().is_none().then_some(waits);
     }
@@ -316,12 +318,12 @@ pub fn runs_here(node: &Node, shard: u16) -> bool {
 
 /// Whether the node has no cluster map yet, or no longer a valid one.
 pub fn has_no_map(node: &Node) -> bool {
-    let peers = node.peers.as_ref();
+    let peers = node.cluster.peers();
     peers.is_none_or(|peers| peers.map.is_none() || peers.own.is_removed)
 }
 
 /// Whether forwarded commands for a shard are pending: a command that ran here now would overtake them.
 fn has_forwarded(node: &Node, shard: u16) -> bool {
-    let peers = node.peers.as_ref();
+    let peers = node.cluster.peers();
     peers.is_some_and(|peers| peers.requests.has_pending(shard))
 }

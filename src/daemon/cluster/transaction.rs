@@ -50,10 +50,10 @@ pub fn check_queued(
     spec: &CommandSpec,
     args: Args<'_>,
 ) -> Result<(), (Outcome, String)> {
-    if ctx.node.peers.is_none() {
+    if ctx.node.cluster.is_none() {
         return Ok(());
     }
-    let reach = ctx.node.owners().of_command(spec, args);
+    let reach = ctx.node.engine.owners().of_command(spec, args);
     if reach != Reach::None && route::has_no_map(ctx.node) {
         return Err((
             Outcome::Refused(Refusal::Unavailable),
@@ -71,7 +71,7 @@ pub fn check_queued(
 /// A standalone node has become a cluster: notes where the open transactions run, and fails those that cannot.
 pub(super) fn route_open(node: &mut Node) {
     let (owners, conns): (_, Vec<ConnId>) = (
-        node.owners().clone(),
+        node.engine.owners().clone(),
         node.clients.iter().map(|it| it.conn).collect(),
     );
     for conn in conns {
@@ -109,7 +109,7 @@ fn add_reach(
 
 /// The shards of the first so many keys that the client watches.
 fn watched_reach(ctx: &mut Context<'_, '_, '_>, count: usize) -> Reach {
-    let (owners, keys) = (ctx.node.owners().clone(), &ctx.client().watched.keys);
+    let (owners, keys) = (ctx.node.engine.owners().clone(), &ctx.client().watched.keys);
     match keys.is_empty() {
         true => Reach::None,
         false => owners.of_keys(keys.iter().take(count).map(|(_, key)| &key[..])),
@@ -118,7 +118,7 @@ fn watched_reach(ctx: &mut Context<'_, '_, '_>, count: usize) -> Reach {
 
 /// Submits the transaction of the present client. Unless it is retried, it ends the watches of the client.
 pub fn exec(ctx: &mut Context<'_, '_, '_>, transaction: &Transaction, handle: Handle) -> Flow {
-    let (is_clustered, client) = (ctx.node.peers.is_some(), ctx.client());
+    let (is_clustered, client) = (ctx.node.cluster.is_some(), ctx.client());
     let exec = Exec {
         parts: Part::of_client(&transaction.queued),
         watched: Some((client.watcher(), client.watched.keys.len()))
@@ -132,8 +132,8 @@ pub fn exec(ctx: &mut Context<'_, '_, '_>, transaction: &Transaction, handle: Ha
         ctx.request.id.is_some() && !transaction.is_local && exec.parts.iter().any(publishes);
     let unit = Unit::transaction(ctx, &exec);
     // Keys may have moved since they were queued.
-    let reach = match is_clustered && ctx.node.owners().layout().is_some() {
-        true => unit.reach(ctx.node.owners()),
+    let reach = match is_clustered && ctx.node.engine.owners().layout().is_some() {
+        true => unit.reach(ctx.node.engine.owners()),
         false => transaction.reach,
     };
     let reach = reach.and(watched_reach(ctx, usize::MAX));
@@ -177,8 +177,8 @@ pub fn on_exec_reply(node: &mut Node, now: Nanos, pending: &Ticket, bytes: &[u8]
 
 /// Submits WATCH for those of these keys that the present client does not watch yet.
 pub fn watch(ctx: &mut Context<'_, '_, '_>, keys: Args<'_>, handle: Handle) -> Flow {
-    let is_clustered = ctx.node.peers.is_some();
-    let reach = ctx.node.owners().of_keys(keys.iter());
+    let is_clustered = ctx.node.cluster.is_some();
+    let reach = ctx.node.engine.owners().of_keys(keys.iter());
     let shard = match reach {
         _ if !is_clustered => Some(0),
         _ if route::has_no_map(ctx.node) => return bootstrap::refuse(ctx),
@@ -254,7 +254,7 @@ pub fn on_watch_reply(
 
 /// Ends the watches of a client on the nodes that lead their keys.
 pub fn unwatch(node: &mut Node, now: Nanos, conn: ConnId) {
-    let (owners, is_clustered) = (node.owners().clone(), node.peers.is_some());
+    let (owners, is_clustered) = (node.engine.owners().clone(), node.cluster.is_some());
     let Some(client) = node.clients.get_mut(conn) else {
         return;
     };

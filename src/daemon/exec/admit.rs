@@ -176,7 +176,7 @@ fn shortage_error(node: &Node, shard: u16, space: Space, lack: Lack) -> Option<&
         }
         _ if node.engine.keyspace.is_full() => Some(STORE_FULL),
         _ if node.is_disk_full() || lack.space => Some(DISK_FULL),
-        _ => match node.peers.as_ref()?.conditions.shortages.get(&shard)? {
+        _ => match node.cluster.peers()?.conditions.shortages.get(&shard)? {
             Shortage::Disk => Some(REPLICAS_LACK_SPACE),
             Shortage::Memory => (space == Space::Memory).then_some(REPLICAS_LACK_MEMORY),
         },

@@ -101,7 +101,7 @@ impl Call<'_> {
             is_readonly: self.is_readonly,
             is_cached: self.is_cached,
             is_confined: epoch.is_some()
-                && node.owners().shards() > 1
+                && node.engine.owners().shards() > 1
                 && confinement::holds(node, &self.program),
             user: self.users.first().map_or("", |user| &user.name).into(),
             rules: rules.join("\n").into(),
@@ -258,7 +258,7 @@ pub fn of_node<'c>(
 }
 
 fn epoch(node: &Node) -> u64 {
-    let map = node.peers.as_ref().and_then(|peers| peers.map.as_ref());
+    let map = node.cluster.peers().and_then(|peers| peers.map.as_ref());
     map.map_or(0, |map| map.epoch)
 }
 

@@ -36,7 +36,7 @@ fn threshold(node: &Node) -> Option<usize> {
 /// Whether a pass is running, or about to begin because of new unused bytes.
 pub(super) fn is_pending(node: &Node) -> bool {
     node.memory.defragmentation.pass.is_some()
-        || threshold(node).is_some_and(|it| node.movable_bytes() > it)
+        || threshold(node).is_some_and(|it| node.memory.movable_bytes() > it)
 }
 
 /// At the end of each turn: begins or continues a pass.
@@ -54,10 +54,10 @@ pub fn advance(cx: &mut Cx<'_, Node>) {
 }
 
 fn begin(node: &mut Node, now: Nanos) {
-    let Some(threshold) = threshold(node).filter(|_| !node.is_loading()) else {
+    let Some(threshold) = threshold(node).filter(|_| !node.engine.is_loading()) else {
         return;
     };
-    let has_grown = node.movable_bytes() > threshold;
+    let has_grown = node.memory.movable_bytes() > threshold;
     let unused = node.memory.account.unused_bytes();
     let state = &mut node.memory.defragmentation;
     if !has_grown && (unused <= threshold || now < state.next_at) {

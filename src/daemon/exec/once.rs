@@ -56,7 +56,7 @@ pub fn is_decided(node: &Node, shard: u16, id: RequestId) -> bool {
 #[inline]
 pub fn is_fenced(node: &Node, shard: u16, id: Option<RequestId>, guard: RequestId) -> bool {
     is_decided(node, shard, guard)
-        || node.owners().layout().is_some()
+        || node.engine.owners().layout().is_some()
             && id.is_some_and(|id| is_decided(node, shard, id.of_attempt(guard)))
 }
 
@@ -179,7 +179,11 @@ fn overtaken_error_in(
 pub(crate) fn may_have_ended(node: &Node, shard: u16, id: RequestId) -> bool {
     let at_ms = node.engine.at_ms();
     let sessions = node.engine.keyspace.shard(shard).store().sessions();
-    let has_moved = node.owners().layout().is_some_and(|it| it.is_recent(at_ms));
+    let has_moved = node
+        .engine
+        .owners()
+        .layout()
+        .is_some_and(|it| it.is_recent(at_ms));
     !has_moved || sessions.has_ended(id, at_ms)
 }
 
@@ -194,7 +198,10 @@ pub(super) fn is_followed(ctx: &Context<'_, '_, '_>, shard: u16) -> bool {
 /// with this ticket, that node is notified: it may send the later requests to another leader.
 #[cold]
 pub fn note_unlogged(node: &mut Node, id: Option<RequestId>, ticket: Option<Ticket>) {
-    let (Some(id), Some(peers)) = (id.filter(|it| it.is_of_balancer()), &mut node.peers) else {
+    let (Some(id), Some(peers)) = (
+        id.filter(|it| it.is_of_balancer()),
+        node.cluster.peers_mut(),
+    ) else {
         return;
     };
     (peers.unlogged).add(peers.ticks, id.session, id.number..id.number + 1);
@@ -207,8 +214,8 @@ pub fn note_unlogged(node: &mut Node, id: Option<RequestId>, ticket: Option<Tick
 #[inline]
 pub fn mark_unlogged(node: &mut Node, shard: u16, id: RequestId) {
     let numbers = node
-        .peers
-        .as_ref()
+        .cluster
+        .peers()
         .and_then(|it| it.unlogged.of(id.session));
     if let Some(numbers) = numbers
         && node.engine.keyspace.can_execute(shard)

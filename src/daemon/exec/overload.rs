@@ -22,7 +22,7 @@ pub(crate) fn is_overloaded(node: &Node) -> bool {
     let limit = Some(node.config.options.memory.bytes_max).filter(|&limit| limit > 0);
     let account = &node.memory.account;
     let memory = account.bytes_max().min(limit.unwrap_or(usize::MAX));
-    let of_others = node.peers.as_ref().map(|it| it.conditions.spare_bytes());
+    let of_others = node.cluster.peers().map(|it| it.conditions.spare_bytes());
     let spare = account.spare_bytes().min(of_others.unwrap_or(usize::MAX));
     let most = (memory / UNCOMMITTED_DIVISOR).min(spare / (2 * COPIES));
     bytes > most.min(buggify::size(Size::Uncommitted, UNCOMMITTED_BYTES_MAX))

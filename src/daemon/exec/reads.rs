@@ -85,7 +85,7 @@ pub fn report(ctx: &mut Context<'_, '_, '_>, keys: Option<Args<'_>>) {
         let number = ctx.request.ticket.map(|ticket| ticket.number);
         return invalidation::on_script(ctx.node, ctx.conn, number, keys);
     };
-    if let Some(peers) = &mut ctx.node.peers {
+    if let Some(peers) = ctx.node.cluster.peers_mut() {
         let keys = keys.map(frames::encode_args).unwrap_or_default();
         (peers.forwarded).respond_first(conn, number, Response::Read(&keys));
     }

@@ -60,14 +60,18 @@ pub(crate) fn freed_soon(node: &Node) -> usize {
     node.engine.uncommitted_bytes()
         + node.engine.keyspace.reserved().removed
         + node.indexes.freeing_bytes()
-        + node.movable_bytes()
+        + node.memory.movable_bytes()
         + node.memory.hard_limit.unread_bytes
 }
 
 /// The shards of which no majority of the replicas has memory.
 #[inline]
 fn shards_without_memory(node: &Node) -> impl Iterator<Item = u16> {
-    let shortages = node.peers.iter().flat_map(|it| &it.conditions.shortages);
+    let shortages = node
+        .cluster
+        .peers()
+        .into_iter()
+        .flat_map(|it| &it.conditions.shortages);
     shortages.filter_map(|(&shard, it)| matches!(it, Shortage::Memory).then_some(shard))
 }
 
@@ -75,7 +79,7 @@ fn shards_without_memory(node: &Node) -> impl Iterator<Item = u16> {
 #[inline(always)]
 pub fn awaits_room(node: &Node, shard: u16) -> bool {
     let has_shortages = |peers: &Peers| !peers.conditions.shortages.is_empty();
-    (node.memory.account.room() < 0 || node.peers.as_deref().is_some_and(has_shortages))
+    (node.memory.account.room() < 0 || node.cluster.peers().is_some_and(has_shortages))
         && expects_room(node, shard)
 }
 
@@ -90,7 +94,7 @@ fn expects_room(node: &Node, shard: u16) -> bool {
     let was_short = |peers: &Peers| peers.conditions.own.lacks_memory;
     shards_without_memory(node).any(|it| it == shard)
         && !state.of_replicas.is_overdue
-        && (frees_keys(node) || node.peers.as_deref().is_some_and(was_short))
+        && (frees_keys(node) || node.cluster.peers().is_some_and(was_short))
 }
 
 /// At the end of each turn: derives the limit of the keys, and notes how long a shortage lasts.

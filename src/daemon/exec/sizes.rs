@@ -51,7 +51,7 @@ impl<'n> Limits<'n> {
         Limits {
             memory: &node.config.options.memory,
             account: &node.memory.account,
-            peers: node.peers.as_deref(),
+            peers: node.cluster.peers(),
             keyspace: &node.engine.keyspace,
             at_ms: node.engine.at_ms(),
             other_bytes: 0,

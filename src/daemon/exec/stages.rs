@@ -133,7 +133,7 @@ fn find_place(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, to: Destination) -
     if ctx.request.guard.is_some() && !ctx.node.waiting.fences.is_empty() {
         fence::activate(ctx);
     }
-    if ctx.node.peers.is_none() {
+    if ctx.node.cluster.is_none() {
         // The error of a numbered request would be held, and so lack the syntax of the command.
         let needs_no_leader = ctx.request.id.is_some() && route::has_typed_error(ctx, unit);
         return Route::Here(match needs_no_leader {
@@ -195,7 +195,7 @@ fn run_with_loans(
     handle: Handle,
 ) -> Result<Flow, Missing> {
     let shard_of_cluster = match place {
-        Place::Leader(shard) if ctx.node.peers.is_some() => Some(shard),
+        Place::Leader(shard) if ctx.node.cluster.is_some() => Some(shard),
         _ => None,
     };
     if let Some(shard) = shard_of_cluster {

@@ -443,7 +443,7 @@ fn run_watch(
         let leader_term = run::leader_term(node, shard);
         for key in keys.iter() {
             // The key has just moved away. Its watch is missing, so EXEC returns nil.
-            if node.peers.is_some() && node.owners().of_key(key) != shard {
+            if node.cluster.is_some() && node.engine.owners().of_key(key) != shard {
                 continue;
             }
             let watched = node

@@ -135,7 +135,7 @@ pub(crate) fn needed_keys(node: &Node, shard: u16, db: u8, args: Args<'_>) -> Ve
         Some(Command::Many(Many::ReadGroup(_)) | Command::One(_)) | None => Vec::new(),
         Some(Command::Many(many)) => {
             let keys = blocking::awaited(&many).into_iter().flat_map(|it| it.1);
-            keys.filter(|key| node.owners().of_key(key) == shard)
+            keys.filter(|key| node.engine.owners().of_key(key) == shard)
                 .map(Into::into)
                 .collect()
         }
@@ -261,7 +261,8 @@ pub fn tick(node: &mut Node, net: &mut Net<'_, Node>) {
 pub fn on_moved(node: &mut Node, now: Nanos) {
     let has_moved = |it: &Waiter| {
         let reach = || {
-            node.owners()
+            node.engine
+                .owners()
                 .of_command(table::spec(it.ticket.command), it.args.args())
         };
         !matches!(it.serving, Serving::Borrowing(_)) && !reach().is_within(it.ticket.shard)

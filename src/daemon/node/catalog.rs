@@ -16,6 +16,7 @@ use crate::command::spec::flag;
 use crate::command::table;
 use crate::config::values::Values;
 use crate::config::{Options, ignored_settings};
+use crate::node::catalog::state::CatalogState;
 use crate::reactor::net::Net;
 use crate::script::functions::Functions;
 use crate::script::library;
@@ -27,7 +28,7 @@ use super::auth::login::Login;
 use super::clients::answer;
 use super::clients::message::TaskResult;
 use super::peers::frames;
-use super::{Node, functions};
+use super::{Node, Waiting, functions};
 
 /// Whether a command of a client, or the request that its node makes of it, changes the catalog.
 pub fn is_change(command: CommandId) -> bool {
@@ -133,10 +134,10 @@ impl Node {
             self.catalog.is_standby = record.is_some_and(|it| it.phase != standby::Phase::Promoted);
             self.catalog.is_fenced = standby::fenced_by(&catalog.settings).is_some();
             if self.catalog.is_fenced {
-                self.close_blocked_writers(net);
+                self.waiting.close_blocked_writers(net);
             }
             self.fence_standby_services(net);
-            self.expect_standby_reports(net.now());
+            self.catalog.expect_standby_reports(net.now());
         }
         if self.catalog.has_been_current {
             let mut names = settings::newly_set(&before.settings, &catalog.settings);
@@ -170,7 +171,7 @@ impl Node {
                      the stored value"
                 );
             } else if let Some(stored) = stored
-                && self.keeps_own(&self.config.own, name)
+                && self.catalog.keeps_own(&self.config.own, name)
             {
                 log::info!(
                     "{name} is '{own}' ({origin}) instead of the stored '{stored}', until the next \
@@ -185,18 +186,6 @@ impl Node {
         }
     }
 
-    /// Disconnects the clients that wait for an element, which a fenced cluster will never get.
-    fn close_blocked_writers(&self, net: &mut Net<'_, Node>) {
-        for (&conn, command) in &self.waiting.blocked.commands {
-            if table::spec(command.ticket.command).is(flag::WRITE) {
-                // Not at once: a change of the catalog may be applied in the middle of a reply.
-                net.call_later(Duration::ZERO, move |cx| {
-                    answer::disconnect(cx.app, &mut cx.net, conn);
-                });
-            }
-        }
-    }
-
     /// Puts the current and the deferred settings into effect.
     pub fn apply_settings(&mut self) {
         let own = self.config.own.clone();
@@ -206,23 +195,17 @@ impl Node {
         }
     }
 
-    /// Whether the node's own value of a setting holds instead of the stored one, until the next `CONFIG SET`.
-    fn keeps_own(&self, own: &Values, name: &str) -> bool {
-        !self.catalog.set_since_start.contains(name)
-            && settings::has_safer_option(&self.catalog.current.settings, own, name)
-    }
-
     /// Queues the change that lets the other members obey a safer eviction policy of this node, or that withdraws it.
     /// The catalog must be current.
     pub fn publish_policy(&mut self) {
         let stored = &self.catalog.current.settings;
-        if self.place().is_none() || !stored.contains_key(settings::POLICY) {
+        if self.cluster.place().is_none() || !stored.contains_key(settings::POLICY) {
             return;
         }
         let own = &self.config.own;
         let is_only_for_itself =
             ignored_settings(own).is_ok_and(|it| it.contains(&settings::POLICY));
-        let wanted = match self.keeps_own(own, settings::POLICY) && !is_only_for_itself {
+        let wanted = match self.catalog.keeps_own(own, settings::POLICY) && !is_only_for_itself {
             true => own.get(settings::POLICY),
             false => settings::DEFAULT,
         };
@@ -236,12 +219,13 @@ impl Node {
     pub(super) fn with_settings(&self, own: &Values) -> Option<(Values, Options)> {
         let mut shared = self.catalog.current.settings.clone();
         for (name, value) in &mut shared {
-            if self.keeps_own(own, name) {
+            if self.catalog.keeps_own(own, name) {
                 own.get(name).clone_into(value);
             }
         }
         let is_member = |name: &str| {
-            self.place()
+            self.cluster
+                .place()
                 .is_none_or(|(map, _)| map.node_by_name(name).is_some())
         };
         settings::obey_published_policies(&mut shared, is_member);
@@ -311,5 +295,27 @@ impl Node {
         let deferred = &mut self.catalog.deferred;
         deferred.retain(|name, value| !stored.contains(&[name.as_bytes(), value.as_bytes()]));
         self.apply_settings();
+    }
+}
+
+impl Waiting {
+    /// Disconnects the clients that wait for an element, which a fenced cluster will never get.
+    fn close_blocked_writers(&self, net: &mut Net<'_, Node>) {
+        for (&conn, command) in &self.blocked.commands {
+            if table::spec(command.ticket.command).is(flag::WRITE) {
+                // Not at once: a change of the catalog may be applied in the middle of a reply.
+                net.call_later(Duration::ZERO, move |cx| {
+                    answer::disconnect(cx.app, &mut cx.net, conn);
+                });
+            }
+        }
+    }
+}
+
+impl CatalogState {
+    /// Whether the node's own value of a setting holds instead of the stored one, until the next `CONFIG SET`.
+    fn keeps_own(&self, own: &Values, name: &str) -> bool {
+        !self.set_since_start.contains(name)
+            && settings::has_safer_option(&self.current.settings, own, name)
     }
 }

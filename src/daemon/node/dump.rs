@@ -140,7 +140,7 @@ pub fn begin_snapshots(node: &mut Node, conn: ConnId) -> Result<(), String> {
     check_replicas(node)?;
     let keyspace = &node.engine.keyspace;
     let steps = |shard| keyspace.ledger(shard).committed().steps();
-    if (0..node.owners().shards()).any(|it| steps(it) != steps(0)) {
+    if (0..node.engine.owners().shards()).any(|it| steps(it) != steps(0)) {
         // The keys of a step would be missing, or be there twice.
         return Err(
             "TRYAGAIN keys are moving between shards; marline export saves every key".to_owned(),

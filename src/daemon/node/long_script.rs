@@ -124,7 +124,7 @@ fn publish(node: &mut Node, timer: &ScriptTimer<'_>, started: Nanos, serves_clie
 
 /// Sends the kind and the id of the script to the other nodes, if that is due.
 fn announce(node: &mut Node, net: &mut Net<'_, Node>, now: Nanos) {
-    let (Some(script), Some(peers)) = (&mut node.waiting.script, &mut node.peers) else {
+    let (Some(script), Some(peers)) = (&mut node.waiting.script, node.cluster.peers_mut()) else {
         return;
     };
     let is_in_time =
@@ -142,7 +142,11 @@ fn announce(node: &mut Node, net: &mut Net<'_, Node>, now: Nanos) {
 /// client. HTTP clients, the SQL engine and clients with pending replies wait: they need further phases of a turn.
 fn is_served(node: &Node, conn: ConnId) -> bool {
     let Some(client) = node.clients.get(conn) else {
-        let mut links = node.peers.iter().flat_map(|peers| peers.links.iter());
+        let mut links = node
+            .cluster
+            .peers()
+            .into_iter()
+            .flat_map(|peers| peers.links.iter());
         return links.any(|(_, link)| link.conn == Some(conn));
     };
     node.waiting

@@ -10,9 +10,9 @@ use crate::store::databases::Databases;
 use crate::store::memory::usage::Tracking;
 use crate::wire::reply::{Reply, ReplyFormat};
 
-use super::Node;
 use super::clients::client_memory;
 use super::overhead::Turn;
+use super::{Config, Memory, Node};
 
 /// Keys are evicted, and values spilled, for memory that is not theirs up to this part of `maxmemory`: more would not
 /// free it.
@@ -70,7 +70,11 @@ impl Node {
             store.sessions().memory_bytes() + store.snapshot_memory() + pinned
         };
         let of_stores: usize = replicas.map(|it| of_store(it.store())).sum();
-        let links = self.peers.iter().flat_map(|peers| peers.links.iter());
+        let links = self
+            .cluster
+            .peers()
+            .into_iter()
+            .flat_map(|peers| peers.links.iter());
         let unsent: usize = links.map(|(_, link)| link.waiting_log_bytes()).sum();
         log + unsent
             + self.engine.uncommitted_bytes()
@@ -96,7 +100,7 @@ impl Node {
             (memory.account).set_aside(self.engine.keyspace.longest_string());
             memory.account.measure();
         }
-        if self.peers.is_some() && now >= memory.divided_at + OFTEN_NANOS {
+        if self.cluster.is_some() && now >= memory.divided_at + OFTEN_NANOS {
             memory.divided_at = now;
             let budget = self.log_budget();
             self.engine.keyspace.divide_log_budget(budget);
@@ -152,7 +156,7 @@ impl Node {
         let Some(turn) = self.measure_overhead(net.now()) else {
             return;
         };
-        if self.is_loading() {
+        if self.engine.is_loading() {
             return self.memory.overhead.reset(turn);
         }
         let overhead = std::mem::take(&mut self.memory.overhead);
@@ -201,11 +205,6 @@ impl Node {
         self.memory.account.room() < 0 && (!evicts || self.memory.hard_limit.own.is_overdue)
     }
 
-    /// The bytes that the next pass of defragmentation is expected to free.
-    pub fn movable_bytes(&self) -> usize {
-        (self.memory.defragmentation).movable_bytes(&self.memory.account)
-    }
-
     /// Whether the node exceeds `maxmemory`.
     pub fn exceeds_maxmemory(&self) -> bool {
         self.excess_with(self.engine.keyspace.dataset_bytes()) > 0
@@ -247,7 +246,10 @@ impl Node {
         self.memory.hard_limit.key_bytes_max = None;
         (self.evictions).set_policy(self.config.options.memory.eviction, self.config.seed);
         (self.memory.account).set_target(self.config.options.memory.bytes_max);
-        self.engine.hot_bytes_max = self.hot_bytes_max().filter(|_| self.has_tiering());
+        self.engine.hot_bytes_max = self
+            .config
+            .hot_bytes_max()
+            .filter(|_| self.config.has_tiering());
         if let Some(turn) = self.measure_overhead(0) {
             self.memory.overhead.reset(turn);
         }
@@ -255,12 +257,21 @@ impl Node {
 
     /// Lets all shards record what the policy needs; also those that were received since the last call.
     pub fn set_tracking(&mut self) {
-        self.engine.keyspace.set_tracking(self.tracking());
+        self.engine.keyspace.set_tracking(self.config.tracking());
     }
+}
 
+impl Memory {
+    /// The bytes that the next pass of defragmentation is expected to free.
+    pub fn movable_bytes(&self) -> usize {
+        (self.defragmentation).movable_bytes(&self.account)
+    }
+}
+
+impl Config {
     /// As [`tracking`](Self::tracking), but `None` if neither evictions nor spills depend on it.
     pub fn needed_tracking(&self) -> Option<Tracking> {
-        let limit = &self.config.options.memory;
+        let limit = &self.options.memory;
         let is_ranked =
             |it: Eviction| !matches!(it.order, EvictionOrder::Random | EvictionOrder::Ttl);
         let is_needed = limit.eviction.is_some_and(is_ranked) || limit.cold_bytes_max > 0;
@@ -269,7 +280,7 @@ impl Node {
 
     /// What the policy needs to know about the use of keys.
     pub fn tracking(&self) -> Tracking {
-        let limit = &self.config.options.memory;
+        let limit = &self.options.memory;
         match limit.eviction.map(|eviction| eviction.order) {
             Some(EvictionOrder::Lfu) => Tracking::Frequency {
                 log_factor: limit.log_factor,

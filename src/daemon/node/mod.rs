@@ -52,7 +52,6 @@ use crate::config::values::{Origin, Values};
 use crate::directory::files::{self, Files};
 use crate::directory::identity::Identity;
 use crate::disk::real::value_descriptors;
-use crate::engine::Engine;
 use crate::engine::keyspace::Keyspace;
 use crate::engine::snapshots::Policy;
 use crate::engine::startup::LoadOptions;
@@ -85,7 +84,7 @@ use clients::reply_queue::Corks;
 use clients::transaction::Watcher;
 use clients::transaction::Watches;
 use long_script::state::LongScript;
-use peers::Peers;
+use peers::Cluster;
 use peers::secrets::ClusterSecrets;
 use pubsub::barrier::Barrier;
 use pubsub::event_classes::EventClasses;
@@ -94,6 +93,9 @@ use pubsub::tails::Tails;
 use pubsub::tracking::{Tracking, Writer};
 use sql::queries::state::Queries;
 use stats::metrics::Metrics;
+
+/// The engine of a node, whose batches hold the replies to clients.
+pub type Engine = crate::engine::Engine<Held>;
 
 /// The options of a node.
 pub struct Config {
@@ -265,7 +267,7 @@ impl Scratch {
 /// The state of a node.
 pub struct Node {
     /// Shards, log and snapshots.
-    pub engine: Engine<Held>,
+    pub engine: Engine,
     /// Clients.
     pub clients: Clients,
     /// What clients wait for.
@@ -279,7 +281,7 @@ pub struct Node {
     /// Lua scripts.
     pub scripts: Scripts,
     /// The other nodes, if this one belongs to a cluster or is about to.
-    pub peers: Option<Box<Peers>>,
+    pub cluster: Cluster,
     /// The cold values that requests and loans need.
     pub tiering: Tiering,
     /// The keys to evict.
@@ -337,7 +339,7 @@ impl Node {
             access: Access::new(password_key),
             catalog: CatalogState::default(),
             scripts: Scripts::default(),
-            peers: None,
+            cluster: Cluster::default(),
             tiering: Tiering::default(),
             evictions: Evictions::default(),
             indexes: Indexes::default(),
@@ -452,9 +454,9 @@ impl Node {
                 .unwrap_or(&options.bind)
                 .to_string(),
             sync: options.sync,
-            tracking: self.needed_tracking(),
-            hot_bytes_max: self.hot_bytes_max(),
-            has_tiering: self.has_tiering(),
+            tracking: self.config.needed_tracking(),
+            hot_bytes_max: self.config.hot_bytes_max(),
+            has_tiering: self.config.has_tiering(),
         };
         self.engine.load(files, load, now);
     }
@@ -466,6 +468,7 @@ impl Node {
             .unwrap_or_else(|| (own.clone(), options));
         self.config.own = own;
         if let Some((map, _)) = self
+            .cluster
             .place()
             .filter(|(map, _)| map.replicas != options.replicas)
         {
@@ -513,40 +516,12 @@ impl Node {
         self.update_recording();
     }
 
-    /// Takes the number of shards from the data directory or the cluster map.
-    pub fn set_shard_count(&mut self, shards: u16) {
-        if self.config.options.shards != shards {
-            let origin = Origin::File(files::IDENTITY.to_owned(), 1);
-            // Always valid: an identity holds the value of this option.
-            for values in [&mut self.config.own, &mut self.config.values] {
-                let _ = values.set("shards", &shards.to_string(), origin.clone());
-            }
-            self.config.options.shards = shards;
-        }
-    }
-
-    /// When snapshots are due.
-    pub fn snapshot_policy(&self) -> Policy {
-        let options = &self.config.options;
-        let interval = options.snapshot_interval;
-        Policy {
-            log_bytes_max: options.snapshot_log_bytes,
-            interval_ms: interval.map(|interval| interval.as_millis() as u64),
-            keep_ms: self.config.values.number("keep-history") * 1000,
-        }
-    }
-
     /// When all changed shards were last saved, in Unix milliseconds; without a data directory, when the node started.
     pub fn last_save_ms(&self) -> u64 {
         match self.engine.snapshots.files() {
             Some(_) => self.engine.snapshots.saved_ms,
             None => self.lifecycle.started_ms,
         }
-    }
-
-    /// Whether data are being loaded.
-    pub fn is_loading(&self) -> bool {
-        self.engine.is_loading()
     }
 
     /// Why the process must end with an error.
@@ -556,14 +531,14 @@ impl Node {
 
     /// Whether the node belongs to a cluster or is about to.
     pub fn is_clustered(&self) -> bool {
-        self.peers.is_some() || !self.config.options.is_standalone()
+        self.cluster.is_some() || !self.config.options.is_standalone()
     }
 
     /// Whether the client of a connection sees a cluster: `redis_mode` in INFO, `mode` in HELLO.
     pub fn shows_cluster(&self, conn: ConnId) -> bool {
         let is_proxied =
             (self.clients.get(conn)).is_some_and(|client| client.connection.is_proxied);
-        let has_one_address = is_proxied && self.owners().first_shards() == 1;
+        let has_one_address = is_proxied && self.engine.owners().first_shards() == 1;
         self.is_clustered()
             && self
                 .config
@@ -572,22 +547,16 @@ impl Node {
                 .unwrap_or(!has_one_address)
     }
 
-    /// Which shard has which keys.
-    #[inline]
-    pub fn owners(&self) -> &Owners {
-        self.engine.keyspace.owners()
-    }
-
     /// Whether the leadership of a shard is being transferred, or about to be.
     pub fn is_transferring(&self, shard: u16) -> bool {
-        let peers = self.peers.as_ref();
+        let peers = self.cluster.peers();
         self.engine.keyspace.is_transferring(shard)
             || peers.is_some_and(|peers| peers.is_transferring(shard))
     }
 
     /// Records changed keys only while a client needs them.
     pub fn update_recording(&mut self) {
-        let peers = self.peers.as_ref();
+        let peers = self.cluster.peers();
         let has_remote = peers.is_some_and(|peers| !peers.broadcast.listeners.is_empty());
         let listeners = &mut self.listeners;
         let has_caches = !listeners.tracking.is_empty() || has_remote;
@@ -611,40 +580,16 @@ impl Node {
             || !self.waiting.blocked.queues.is_empty();
     }
 
-    /// Whether all members have this release. Until then the node acts as the last release, whatever version a stored
-    /// map has.
-    #[inline]
-    pub fn is_cluster_upgraded(&self) -> bool {
-        let map = self.peers.as_ref().and_then(|peers| peers.map.as_ref());
-        map.is_none_or(|map| map.version >= peers::VERSION)
-    }
-
     /// Whether units may have keys of several shards of the cluster.
     #[inline]
     pub fn has_loans(&self) -> bool {
-        self.peers.is_some() && self.engine.keyspace.count() > 1
+        self.cluster.is_some() && self.engine.keyspace.count() > 1
     }
 
     /// Whether this node is standalone, or the leader of every shard.
     pub fn leads_all_shards(&self) -> bool {
         let keyspace = &self.engine.keyspace;
-        self.peers.is_none() || (0..keyspace.count()).all(|shard| keyspace.is_leader(shard))
-    }
-
-    /// Answers the clients that wait for snapshots.
-    pub fn on_snapshots_finished(&mut self, result: &TaskResult, net: &mut Net<'_, Node>) {
-        for conn in self.waiting.snapshots.drain(..) {
-            net.post(conn, Message::Done(result.clone()));
-        }
-    }
-
-    /// Answers the client that waits for a backup.
-    pub fn on_backup_finished(&mut self, name: &str, result: TaskResult, net: &mut Net<'_, Node>) {
-        let backups = &mut self.waiting.backups;
-        if let Some(at) = backups.iter().position(|(queued, _)| queued == name) {
-            let (_, conn) = backups.remove(at);
-            net.post(conn, Message::Done(result));
-        }
+        self.cluster.is_none() || (0..keyspace.count()).all(|shard| keyspace.is_leader(shard))
     }
 
     /// Ends the watches of a client in one shard, or in all. Returns false if this node does not keep them.
@@ -677,6 +622,67 @@ impl Node {
         self.waiting.failures.remove(conn);
         self.waiting.requests.cancel(conn, now);
         self.waiting.tasks.cancel(conn);
+    }
+}
+
+impl Config {
+    /// Takes the number of shards from the data directory or the cluster map.
+    pub fn set_shard_count(&mut self, shards: u16) {
+        if self.options.shards != shards {
+            let origin = Origin::File(files::IDENTITY.to_owned(), 1);
+            // Always valid: an identity holds the value of this option.
+            for values in [&mut self.own, &mut self.values] {
+                let _ = values.set("shards", &shards.to_string(), origin.clone());
+            }
+            self.options.shards = shards;
+        }
+    }
+
+    /// When snapshots are due.
+    pub fn snapshot_policy(&self) -> Policy {
+        let options = &self.options;
+        let interval = options.snapshot_interval;
+        Policy {
+            log_bytes_max: options.snapshot_log_bytes,
+            interval_ms: interval.map(|interval| interval.as_millis() as u64),
+            keep_ms: self.values.number("keep-history") * 1000,
+        }
+    }
+}
+
+impl Engine {
+    /// Which shard has which keys.
+    #[inline]
+    pub fn owners(&self) -> &Owners {
+        self.keyspace.owners()
+    }
+}
+
+impl Cluster {
+    /// Whether all members have this release. Until then the node acts as the last release, whatever version a stored
+    /// map has.
+    #[inline]
+    pub fn is_cluster_upgraded(&self) -> bool {
+        let map = self.peers().and_then(|peers| peers.map.as_ref());
+        map.is_none_or(|map| map.version >= peers::VERSION)
+    }
+}
+
+impl Waiting {
+    /// Answers the clients that wait for snapshots.
+    pub fn on_snapshots_finished(&mut self, result: &TaskResult, net: &mut Net<'_, Node>) {
+        for conn in self.snapshots.drain(..) {
+            net.post(conn, Message::Done(result.clone()));
+        }
+    }
+
+    /// Answers the client that waits for a backup.
+    pub fn on_backup_finished(&mut self, name: &str, result: TaskResult, net: &mut Net<'_, Node>) {
+        let backups = &mut self.backups;
+        if let Some(at) = backups.iter().position(|(queued, _)| queued == name) {
+            let (_, conn) = backups.remove(at);
+            net.post(conn, Message::Done(result));
+        }
     }
 }
 

@@ -11,8 +11,8 @@
 
 use std::time::Duration;
 
-use super::Node;
 use super::waits::Reason;
+use super::{Node, Waiting};
 use crate::reactor::net::Net;
 use crate::reactor::timer::{Nanos, TimerId};
 
@@ -40,37 +40,6 @@ pub struct Stamps {
 }
 
 impl Node {
-    /// Pauses the clients of this node. As in Redis, the longer and the stricter of two pauses applies.
-    pub fn pause_clients(
-        &mut self,
-        net: &mut Net<'_, Node>,
-        nanos: Nanos,
-        mut includes_reads: bool,
-    ) {
-        let now = net.now();
-        let mut until = now.saturating_add(nanos);
-        if let Some(earlier) = self.waiting.pause {
-            net.cancel(earlier.timer);
-            until = until.max(earlier.until);
-            includes_reads |= earlier.includes_reads && earlier.until > now;
-        }
-        let delay = Duration::from_nanos(until - now);
-        let timer = net.call_later(delay, |cx| cx.app.end_pause(&mut cx.net));
-        self.waiting.pause = Some(Pause {
-            until,
-            includes_reads,
-            timer,
-        });
-    }
-
-    /// Ends the pause of this node.
-    pub fn end_pause(&mut self, net: &mut Net<'_, Node>) {
-        if let Some(pause) = self.waiting.pause.take() {
-            net.cancel(pause.timer);
-        }
-        self.waiting.requests.wake_all(net, Reason::Pause);
-    }
-
     /// The stamp of a PAUSE or UNPAUSE that this node has received from a client.
     pub fn next_pause_stamp(&self, net: &mut Net<'_, Node>) -> u64 {
         let Stamps { paused, unpaused } = self.waiting.pause_stamps;
@@ -81,11 +50,44 @@ impl Node {
             .max((paused.max(unpaused) >> RANDOM_BITS) + 1);
         time << RANDOM_BITS | net.random() >> (u64::BITS - RANDOM_BITS)
     }
+}
+
+impl Waiting {
+    /// Pauses the clients of this node. As in Redis, the longer and the stricter of two pauses applies.
+    pub fn pause_clients(
+        &mut self,
+        net: &mut Net<'_, Node>,
+        nanos: Nanos,
+        mut includes_reads: bool,
+    ) {
+        let now = net.now();
+        let mut until = now.saturating_add(nanos);
+        if let Some(earlier) = self.pause {
+            net.cancel(earlier.timer);
+            until = until.max(earlier.until);
+            includes_reads |= earlier.includes_reads && earlier.until > now;
+        }
+        let delay = Duration::from_nanos(until - now);
+        let timer = net.call_later(delay, |cx| cx.app.waiting.end_pause(&mut cx.net));
+        self.pause = Some(Pause {
+            until,
+            includes_reads,
+            timer,
+        });
+    }
+
+    /// Ends the pause of this node.
+    pub fn end_pause(&mut self, net: &mut Net<'_, Node>) {
+        if let Some(pause) = self.pause.take() {
+            net.cancel(pause.timer);
+        }
+        self.requests.wake_all(net, Reason::Pause);
+    }
 
     /// The encoded state of this node.
     pub fn pause_state(&self, now: Nanos) -> Vec<u8> {
-        let Stamps { paused, unpaused } = self.waiting.pause_stamps;
-        let pause = self.waiting.pause;
+        let Stamps { paused, unpaused } = self.pause_stamps;
+        let pause = self.pause;
         let left = pause.map_or(0, |it| it.until.saturating_sub(now));
         let includes_reads = pause.is_some_and(|it| it.includes_reads);
         let numbers = [paused, unpaused, left, includes_reads.into()];
@@ -98,8 +100,8 @@ impl Node {
             return;
         };
         let [paused, unpaused, left, includes_reads] = numbers.map(u64::from_le_bytes);
-        let own = self.waiting.pause_stamps;
-        self.waiting.pause_stamps = Stamps {
+        let own = self.pause_stamps;
+        self.pause_stamps = Stamps {
             paused: own.paused.max(paused),
             unpaused: own.unpaused.max(unpaused),
         };

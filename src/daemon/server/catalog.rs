@@ -61,10 +61,10 @@ pub(super) fn reject_change(ctx: &mut Context<'_, '_, '_>, what: &str) -> Option
         () if ctx.in_transaction => {
             ctx.error(&format!("ERR {what} cannot be changed inside MULTI"))
         }
-        () if ctx.node.is_loading() => ctx.fail(Failure::unavailable(
+        () if ctx.node.engine.is_loading() => ctx.fail(Failure::unavailable(
             "LOADING Marline is loading the dataset in memory",
         )),
-        () if ctx.node.peers.is_some() && route::has_no_map(ctx.node) => bootstrap::refuse(ctx),
+        () if ctx.node.cluster.is_some() && route::has_no_map(ctx.node) => bootstrap::refuse(ctx),
         () if let Some(text) = ctx.node.missed_by().map(Caller::error) => {
             ctx.fail(Failure::unavailable(&text))
         }
@@ -77,7 +77,7 @@ pub(super) fn change(ctx: &mut Context<'_, '_, '_>, command: CommandId, request:
     if let Some(flow) = wait_for_lease(ctx) {
         return flow;
     }
-    if ctx.node.peers.is_some() {
+    if ctx.node.cluster.is_some() {
         let reply = ctx.reserve_reply(command, META);
         cluster_catalog::request(ctx.node, ctx.net.now(), reply, request);
         return Flow::Barrier;
@@ -167,7 +167,7 @@ pub(super) fn on_standalone_start(cx: &mut Cx<'_, Node>) {
 /// Whether the settings can be stored now.
 fn stores_settings(node: &Node) -> bool {
     let has_map = !node.is_clustered() || !route::has_no_map(node);
-    has_map && !node.is_loading()
+    has_map && !node.engine.is_loading()
 }
 
 fn settings_request(changes: &Entries) -> OwnedArgs {
@@ -186,7 +186,7 @@ pub(super) fn change_settings(ctx: &mut Context<'_, '_, '_>, mut changes: Entrie
     settings::add_ceiling(&mut changes, &node.config.own, node.name_in_catalog());
     let anonymous = &mut node.catalog.anonymous;
     anonymous.retain(|name| !changes.contains_key(name));
-    if !has_password && node.peers.as_ref().is_none_or(|peers| peers.map.is_none()) {
+    if !has_password && node.cluster.peers().is_none_or(|peers| peers.map.is_none()) {
         anonymous.extend(changes.keys().cloned());
     }
     // A change must not overtake an earlier one of this node.
@@ -218,7 +218,7 @@ pub(super) fn store_deferred(node: &mut Node, net: &mut Net<'_, Node>) {
     }
     let request = settings_request(&state.deferred);
     node.catalog.is_storing_deferred = true;
-    if node.peers.is_some() {
+    if node.cluster.is_some() {
         let reply = Ticket::of_node(CommandId::ConfigSet, 0, META);
         return cluster_catalog::request(node, net.now(), reply, request.args());
     }

@@ -173,7 +173,7 @@ fn check_node(
     args: Args<'_>,
     request_bytes: usize,
 ) -> Option<Flow> {
-    if ctx.node.is_loading()
+    if ctx.node.engine.is_loading()
         && let Some(flow) = reject_while_loading(ctx, spec)
     {
         return Some(flow);
@@ -541,7 +541,7 @@ fn is_paused(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, args: Ar
         return false;
     };
     if pause.until <= now {
-        ctx.node.end_pause(ctx.net);
+        ctx.node.waiting.end_pause(ctx.net);
         return false;
     }
     let is_exempt = matches!(
@@ -639,7 +639,7 @@ fn queue(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, args: Args<'
     let can_evict = ctx.node.config.options.memory.eviction.is_some();
     if spec.is(flag::DENYOOM)
         && !can_evict
-        && ctx.node.peers.is_none()
+        && ctx.node.cluster.is_none()
         && ctx.node.excess_bytes() > 0
         && !ctx.client().connection.is_proxied
     {

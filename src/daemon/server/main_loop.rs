@@ -57,7 +57,7 @@ impl App for Node {
         if !cx.app.waiting.fences.closed.is_empty() {
             responses::give_up_closed(cx);
         }
-        if let Some(peers) = &mut cx.app.peers {
+        if let Some(peers) = cx.app.cluster.peers_mut() {
             peers.forwarded.turn_nanos = 0;
         }
     }
@@ -78,7 +78,7 @@ impl App for Node {
             advance_stop(cx);
             run(cx);
         }
-        if !cx.app.is_loading() && crate::features::search::queue::advance(cx) {
+        if !cx.app.engine.is_loading() && crate::features::search::queue::advance(cx) {
             cluster::flush(cx);
         }
         if serve::awaits_turn(cx.app) {
@@ -98,7 +98,7 @@ fn run(cx: &mut Cx<'_, Node>) {
 
 /// Moves everything on as far as possible: at the end of each turn, and after each job of the disk.
 fn advance(cx: &mut Cx<'_, Node>) {
-    if cx.app.peers.is_some() {
+    if cx.app.cluster.is_some() {
         cluster::process_link_events(cx);
         moves::announce::adopt(cx.app);
         leader_transfer::advance(cx.app);
@@ -115,11 +115,11 @@ fn advance(cx: &mut Cx<'_, Node>) {
         notifications::report_committed(cx.app, &mut cx.net);
         release::acknowledge(cx);
         are_clients_first |= waits::resume(cx.app, &mut cx.net);
-        let has_run = match cx.app.peers {
+        let has_run = match cx.app.cluster.peers() {
             Some(_) => resume_as_member(cx, are_clients_first),
             None => cluster::blocking::advance(cx, handle),
         };
-        let has_ready = !cx.app.is_loading() && cx.app.engine.keyspace.has_ready();
+        let has_ready = !cx.app.engine.is_loading() && cx.app.engine.keyspace.has_ready();
         if !has_run && !has_ready {
             break;
         }
@@ -198,11 +198,14 @@ fn process(cx: &mut Cx<'_, Node>, event: Event<Held>) {
         }
         Event::SnapshotsFinished(is_done) => {
             cx.app
+                .waiting
                 .on_snapshots_finished(&saving_result(is_done), &mut cx.net);
         }
         Event::BackupFinished(name, result) => {
             let result = backup::result(result);
-            cx.app.on_backup_finished(&name, result, &mut cx.net);
+            cx.app
+                .waiting
+                .on_backup_finished(&name, result, &mut cx.net);
         }
         Event::Loaded(loaded) => on_loaded(cx, *loaded),
         Event::Damaged(damage, remains) => repair::start(cx, &damage, *remains),
@@ -222,7 +225,7 @@ fn take_shard_count(node: &mut Node, stored: u16, has_map: bool) {
             "shards is {stored} instead of {wanted}: the directory has replicas of a cluster"
         );
     }
-    node.set_shard_count(stored);
+    node.config.set_shard_count(stored);
 }
 
 fn saving_result(is_done: bool) -> TaskResult {
@@ -323,7 +326,7 @@ fn disconnect_writers(cx: &mut Cx<'_, Node>) -> bool {
 
 /// Whether a member waits for the reply to a write. A blocking command counts only while an attempt of it is running.
 fn has_pending_writes(node: &Node) -> bool {
-    let Some(peers) = &node.peers else {
+    let Some(peers) = node.cluster.peers() else {
         return false;
     };
     let blocked = &node.waiting.blocked;
@@ -360,7 +363,7 @@ fn on_loaded(cx: &mut Cx<'_, Node>, loaded: Loaded) {
     cx.app.evictions.keep_tails(usage.unwrap_or_default());
     usage_file::restore_tails(cx.app);
     cluster::start(cx, map);
-    if cx.app.peers.is_some() {
+    if cx.app.cluster.is_some() {
         return;
     }
     // As a standalone node, a member would serve the keys of its replicas without the users of its cluster.

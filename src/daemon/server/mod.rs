@@ -184,7 +184,7 @@ fn tick(cx: &mut Cx<'_, Node>) {
     let now = cx.net.clock();
     let node = &mut *cx.app;
     let ticks = (cx.net.now() - node.lifecycle.started) / TICK_NANOS;
-    let policy = node.snapshot_policy();
+    let policy = node.config.snapshot_policy();
     node.engine.tick(now, &policy);
     if ticks.is_multiple_of(buggify::size(Size::SweepRounds, 1) as u64) {
         sweep(node, &mut cx.net, SWEEPS_PER_TICK);

@@ -149,14 +149,14 @@ pub(super) fn serve(
 #[inline]
 fn is_undisturbed(node: &Node) -> bool {
     node.has_current_catalog()
-        && !node.is_loading()
+        && !node.engine.is_loading()
         && node.missed_by().is_none()
         && !node.catalog.is_standby
         && node.waiting.script.is_none()
         && node.waiting.pause.is_none()
         && node.listeners.monitors.is_empty()
         && node.lifecycle.stopping.accepts_writes()
-        && (node.peers.is_none() || !route::has_no_map(node))
+        && (node.cluster.is_none() || !route::has_no_map(node))
 }
 
 /// The command of a request, unless it has to be declined for its arguments or its user.
@@ -269,10 +269,11 @@ fn run(
             None => !unit.needs.may_write,
         };
     // The balancer keeps the reads of one shard in order only if it knows which ones those are.
-    let is_here = match ctx.node.peers {
+    let is_here = match ctx.node.cluster.peers() {
         None => shard == MAIN,
         Some(_) => {
-            unit.reach(ctx.node.owners()) == Reach::One(shard) && route::runs_here(ctx.node, shard)
+            unit.reach(ctx.node.engine.owners()) == Reach::One(shard)
+                && route::runs_here(ctx.node, shard)
         }
     };
     (is_valid && is_here).then(|| submit(ctx, &unit, Destination::Here(shard), handle))

@@ -113,7 +113,7 @@ fn containers_may_all_get_new_addresses() {
 /// Whether the three nodes have links to all others.
 fn is_linked(world: &mut World) -> bool {
     (1..=3).all(|node| {
-        let peers = world.node(node).unwrap().peers.as_ref().unwrap();
+        let peers = world.node(node).unwrap().cluster.peers().unwrap();
         let mut members = peers.map.iter().flat_map(|map| map.nodes.keys());
         peers.map.is_some() && members.all(|&it| peers.is_reachable(it))
     })
@@ -221,8 +221,8 @@ fn a_copy_of_a_running_member_stops_and_the_cluster_does_not_notice() {
             &world
                 .node(node)
                 .unwrap()
-                .peers
-                .as_ref()
+                .cluster
+                .peers()
                 .unwrap()
                 .membership
                 .health
@@ -241,8 +241,8 @@ fn unreachable_members_and_shards_without_a_majority_are_known() {
         let health = &world
             .node(1)
             .unwrap()
-            .peers
-            .as_ref()
+            .cluster
+            .peers()
             .unwrap()
             .membership
             .health;

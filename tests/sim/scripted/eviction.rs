@@ -596,7 +596,7 @@ fn a_node_that_gets_a_fresh_snapshot_learns_which_keys_are_cold() {
         assert_eq!(world.request(leader, "DEL {b}long"), "1");
         world.start(node);
         world.run_for(3 * SECOND);
-        let peers = world.node(node).unwrap().peers.as_ref();
+        let peers = world.node(node).unwrap().cluster.peers();
         assert_eq!(peers.unwrap().snapshots.received, 1);
         world.set_maxmemory(node, bytes(&world, node) - 20 * VALUE_BYTES);
         world.run_for(SECOND);

@@ -40,7 +40,7 @@ fn write(world: &mut World, node: usize, text: &str) {
 
 /// The numbers of snapshots and of feeds that a node has begun to send.
 fn sent(world: &World, node: usize) -> (u64, u64) {
-    let peers = world.node(node).unwrap().peers.as_ref().unwrap();
+    let peers = world.node(node).unwrap().cluster.peers().unwrap();
     (peers.snapshots.sent, peers.feeds.begun)
 }
 
@@ -75,8 +75,8 @@ fn a_follower_that_was_away_needs_no_snapshot() {
             world
                 .node(leader)
                 .unwrap()
-                .peers
-                .as_ref()
+                .cluster
+                .peers()
                 .unwrap()
                 .feeds
                 .running
@@ -248,7 +248,7 @@ fn one_snapshot_suffices_however_long_it_takes() {
     let mut world = play_in(world, "start 3\nslow 3 from 1 by 100 ms");
     world.run_until("a snapshot is sent", |it| sent(it, leader).0 > 0);
     write(&mut world, leader, "b");
-    let peers = world.node(leader).unwrap().peers.as_ref().unwrap();
+    let peers = world.node(leader).unwrap().cluster.peers().unwrap();
     assert!(
         peers.snapshots.outgoing.is_some(),
         "the writes came too late"

@@ -228,6 +228,6 @@ fn a_standalone_node_stays_one_without_the_right_secret_or_with_several_shards()
             started(plan),
             &format!("{step}\njoin 2\nsleep 3 s\nnode 1: INCR a -> 1"),
         );
-        assert!(world.node(1).unwrap().peers.is_none(), "{step}");
+        assert!(world.node(1).unwrap().cluster.is_none(), "{step}");
     }
 }

@@ -450,7 +450,7 @@ fn the_frames_of_a_snapshot_that_arrive_together_share_one_timer() {
     buggify::set(Size::SnapshotBlock, None);
     let peers = world
         .nodes()
-        .filter_map(|it| world.node(it)?.peers.as_ref());
+        .filter_map(|it| world.node(it)?.cluster.peers());
     assert_eq!(peers.map(|it| it.snapshots.received).sum::<u64>(), 1);
     assert!(timers_max < 10, "a node had {timers_max} timers");
     play_in(world, "replicas are equal");
@@ -478,7 +478,7 @@ fn a_follower_that_lags_behind_under_load_needs_one_snapshot() {
             ),
         );
         let nodes = world.nodes().filter_map(|node| world.node(node));
-        let peers = nodes.filter_map(|node| node.peers.as_ref());
+        let peers = nodes.filter_map(|node| node.cluster.peers());
         let sent: u64 = peers.map(|peers| peers.snapshots.sent).sum();
         assert_eq!(sent, 1, "snapshots were sent");
     }

@@ -395,7 +395,7 @@ fn a_request_survives_any_number_of_reset_connections() {
     world.send(client, "INCR n");
     for _ in 0..3 {
         world.run_until("the request is sent", |world| {
-            let peers = world.node(follower).unwrap().peers.as_ref().unwrap();
+            let peers = world.node(follower).unwrap().cluster.peers().unwrap();
             !peers.requests.busy().is_empty()
         });
         world.reset_connections(follower, leader);

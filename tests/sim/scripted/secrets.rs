@@ -127,7 +127,7 @@ fn refusals_do_not_prolong_the_wait_for_a_machine_that_vanishes_during_a_handsha
     world.run_for(Duration::from_millis(700));
     world.vanish(3);
     let world = play_in(world, "secrets of 3 are right\nstart 3\nsleep 3 s");
-    let peers = world.node(1).unwrap().peers.as_ref().unwrap();
+    let peers = world.node(1).unwrap().cluster.peers().unwrap();
     assert!(peers.is_reachable(3));
 }
 
@@ -159,7 +159,7 @@ fn a_secret_is_replaced_under_load_without_closing_a_link() {
         let mut world = World::bootstrapped(Plan { seed, ..plan() });
         world.run_for(Duration::from_secs(1));
         let connections = |world: &World| -> Vec<_> {
-            let peers = (1..=3).map(|node| world.node(node).unwrap().peers.as_ref().unwrap());
+            let peers = (1..=3).map(|node| world.node(node).unwrap().cluster.peers().unwrap());
             let links = peers.flat_map(|peers| peers.links.iter());
             links.map(|(_, link)| link.conn.unwrap()).collect()
         };

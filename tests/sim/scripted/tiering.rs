@@ -89,8 +89,8 @@ fn snapshots_sent(world: &World) -> u64 {
     world
         .node(1)
         .unwrap()
-        .peers
-        .as_ref()
+        .cluster
+        .peers()
         .unwrap()
         .snapshots
         .sent
@@ -176,7 +176,7 @@ fn a_replaced_replica_frees_its_former_values() {
 }
 
 fn is_expanding(world: &mut World) -> bool {
-    let transfers = &world.node(1).unwrap().peers.as_ref().unwrap().snapshots;
+    let transfers = &world.node(1).unwrap().cluster.peers().unwrap().snapshots;
     (transfers.outgoing.as_ref()).is_some_and(|it| it.stage == Stage::Expanding)
 }
 

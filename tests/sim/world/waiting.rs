@@ -22,7 +22,12 @@ fn shown(bytes: &[u8]) -> String {
 fn lines(node: &Node) -> Vec<String> {
     let (keyspace, mut lines) = (&node.engine.keyspace, Vec::new());
     for shard in 0..keyspace.count() {
-        for request in node.peers.iter().flat_map(|it| it.requests.of_shard(shard)) {
+        for request in node
+            .cluster
+            .peers()
+            .into_iter()
+            .flat_map(|it| it.requests.of_shard(shard))
+        {
             let (client, text) = (request.client, shown(&request.args));
             lines.push(format!("for shard {shard}, of client {client}: {text}"));
         }

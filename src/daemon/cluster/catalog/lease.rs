@@ -35,7 +35,8 @@ pub fn receive(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     };
     let (sender, now) = (inbound::sender(ctx), ctx.net.clock());
     let (seed, is_current) = (ctx.node.engine.hash_seed(), ctx.node.has_current_catalog());
-    let (Some(member), Some(peers)) = (&mut ctx.node.catalog.member, &mut ctx.node.peers) else {
+    let (Some(member), Some(peers)) = (&mut ctx.node.catalog.member, ctx.node.cluster.peers_mut())
+    else {
         return Flow::Continue;
     };
     member.is_outdated = true;
@@ -98,7 +99,7 @@ pub fn flush(cx: &mut Cx<'_, Node>) {
     // The log comes first: after a loss of data, another member may have a map that the cluster has lost.
     let has_log = keyspace.meta().is_some() && keyspace.leader(META).is_some();
     let expects_entry = has_log && state.validity.expired_ticks < LOG_TICKS_MAX;
-    let (Some(member), Some(peers)) = (&state.member, &mut cx.app.peers) else {
+    let (Some(member), Some(peers)) = (&state.member, cx.app.cluster.peers_mut()) else {
         return;
     };
     for (node, link) in peers.other_links() {

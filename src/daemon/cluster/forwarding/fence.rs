@@ -83,14 +83,14 @@ pub fn receive(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
 pub fn activate(ctx: &mut Context<'_, '_, '_>) {
     let (node, now) = (&mut *ctx.node, ctx.net.now());
     let is_ready =
-        !node.is_loading() && node.peers.as_ref().is_none_or(|peers| peers.map.is_some());
+        !node.engine.is_loading() && node.cluster.peers().is_none_or(|peers| peers.map.is_some());
     let Some(RequestId { session, .. }) = ctx.request.guard.filter(|_| is_ready) else {
         return;
     };
     let Some(numbers) = node.waiting.fences.take(session) else {
         return;
     };
-    if node.peers.is_none() {
+    if node.cluster.is_none() {
         // A restart closes all connections, so the fence need not be committed.
         finish(node, 0, session, &numbers);
         node.waiting.fences.batches_left = node.engine.batches.unfinished();
@@ -104,7 +104,9 @@ pub fn activate(ctx: &mut Context<'_, '_, '_>) {
 /// Sends a fence to the leader of a shard. Later requests for that shard wait until it is committed. It joins a waiting
 /// fence of the same session: they would be committed one after the other.
 pub fn send(node: &mut Node, now: Nanos, shard: u16, session: u64, numbers: &[u8]) {
-    let Some(peers) = &mut node.peers else { return };
+    let Some(peers) = node.cluster.peers_mut() else {
+        return;
+    };
     for waiting in peers.requests.waiting_fences(shard) {
         let (id, earlier) = decode(waiting);
         if id == session {
@@ -122,7 +124,9 @@ pub fn extend(node: &mut Node, now: Nanos) {
     let count = node.engine.keyspace.count();
     let old = std::mem::replace(&mut node.waiting.fences.shards, count);
     for shard in (0..old).take_while(|_| old < count) {
-        let Some(peers) = &node.peers else { return };
+        let Some(peers) = node.cluster.peers() else {
+            return;
+        };
         let (own, pending): (u64, Vec<_>) = (
             peers.session.id,
             peers.requests.fences(shard).map(decode).collect(),
@@ -150,7 +154,7 @@ fn decode(request: &ForwardedRequest) -> (u64, Vec<u8>) {
 /// The fence with this id has got an error, and is sent again. If the disk of its leader is full, the requests behind
 /// it go first: reads must work then, and deletions may make room.
 pub fn on_error(cx: &mut Cx<'_, Node>, id: u64, outcome: Outcome) {
-    let Some(peers) = &mut cx.app.peers else {
+    let Some(peers) = cx.app.cluster.peers_mut() else {
         return;
     };
     match outcome == Outcome::Refused(Refusal::NoSpace) {

@@ -151,7 +151,7 @@ pub fn send(
         request.id = sessions::next_id(node, shard);
     }
     // Also with one shard: there may be several when the request arrives.
-    if let Some(peers) = &node.peers {
+    if let Some(peers) = node.cluster.peers() {
         let conn = request.reply_to.client(&peers.gatherings);
         request.client = conn
             .and_then(|conn| node.clients.get(conn))
@@ -159,7 +159,9 @@ pub fn send(
     }
     // A numbered read has an effect too: its reply is kept.
     let is_guarded = is_write || request.id.is_some();
-    let Some(peers) = &mut node.peers else { return };
+    let Some(peers) = node.cluster.peers_mut() else {
+        return;
+    };
     let kind = match (is_write, request.id.is_some()) {
         (false, _) => Kind::Read,
         (true, false) => Kind::Write,
@@ -202,13 +204,13 @@ pub fn send_own(node: &mut Node, now: Nanos, shard: u16, is_write: bool, message
 
 /// Whether this node knows a leader of a shard, and reaches it.
 pub(crate) fn reaches_leader(node: &Node, shard: u16) -> bool {
-    let known = leader_of(node, shard).zip(node.peers.as_ref());
+    let known = leader_of(node, shard).zip(node.cluster.peers());
     known.is_some_and(|(id, peers)| id == peers.own.node || peers.is_reachable(id))
 }
 
 /// The node that leads a shard, as far as this node knows.
 pub fn leader_of(node: &Node, shard: u16) -> Option<NodeId> {
-    let peers = node.peers.as_ref()?;
+    let peers = node.cluster.peers()?;
     let keyspace = &node.engine.keyspace;
     // Without a replica and a hint, the replicas of the map are tried in turn.
     let guess = || {
@@ -224,7 +226,7 @@ pub fn leader_of(node: &Node, shard: u16) -> Option<NodeId> {
 
 /// Sends the waiting requests of all shards; see [`pump`].
 pub fn pump_all(node: &mut Node, is_tick: bool) {
-    let shards = node.peers.as_ref().map(|peers| peers.requests.waiting());
+    let shards = node.cluster.peers().map(|peers| peers.requests.waiting());
     shards
         .into_iter()
         .flatten()
@@ -235,7 +237,7 @@ pub fn pump_all(node: &mut Node, is_tick: bool) {
 /// last attempt.
 pub fn pump(node: &mut Node, shard: u16, is_tick: bool) {
     let leader = leader_of(node, shard);
-    let (Some(peers), Some(leader)) = (&mut node.peers, leader) else {
+    let (Some(peers), Some(leader)) = (node.cluster.peers_mut(), leader) else {
         return;
     };
     if leader == peers.own.node && peers.is_transferring(shard) {

@@ -102,7 +102,7 @@ pub fn run(
         }
     }
     node.scratch.forwarded = Scratch::reuse(out);
-    if let Some(peers) = &mut node.peers {
+    if let Some(peers) = node.cluster.peers_mut() {
         peers.forwarded.turn_nanos += node.metrics.clock().saturating_sub(started);
     }
     match flow {
@@ -263,7 +263,9 @@ impl Received {
                 Flow::Continue
             }
             // The layout is on its way, and gives a cursor its meaning.
-            Message::Part(_) if ctx.node.owners().layout().is_none() => Flow::Waits(Reason::Layout),
+            Message::Part(_) if ctx.node.engine.owners().layout().is_none() => {
+                Flow::Waits(Reason::Layout)
+            }
             Message::Part(args) => {
                 ctx.progress.iter_mut().for_each(|it| it.is_part = true);
                 self.run_command(ctx, args, None)
@@ -319,7 +321,7 @@ impl Received {
             .watched
             .keys
             .iter()
-            .filter(|(_, key)| ctx.node.owners().of_key(key) == self.shard);
+            .filter(|(_, key)| ctx.node.engine.owners().of_key(key) == self.shard);
         Some((self.watcher(ctx, client), own.count())).filter(|&(_, count)| count > 0)
     }
 

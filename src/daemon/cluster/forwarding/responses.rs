@@ -43,14 +43,14 @@ const LOST_TWICE: Failure<'_> = Failure::failed(
 
 /// Processes a frame of responses. A malformed frame closes the link.
 pub fn on_frame(cx: &mut Cx<'_, Node>, id: LinkId, frame: &[u8]) {
-    let link = cx.app.peers.as_ref().and_then(|peers| peers.links.get(id));
+    let link = cx.app.cluster.peers().and_then(|peers| peers.links.get(id));
     let node = link.and_then(|link| link.member).unwrap_or(0);
     let mut rest = frame;
     while !rest.is_empty() {
         match frames::take_response(&mut rest) {
             Ok((id, response)) => on_response(cx, node, id, response),
             Err(reason) => {
-                let peers = cx.app.peers.as_ref();
+                let peers = cx.app.cluster.peers();
                 if let Some(link) = peers.and_then(|peers| peers.links.get(id)) {
                     log::warn!("closing the link to {}: {reason}", link.address);
                     link.conn.iter().for_each(|&conn| cx.net.abort(conn));
@@ -78,7 +78,7 @@ fn on_response(cx: &mut Cx<'_, Node>, node: NodeId, id: u64, response: Response<
         }
         return;
     }
-    let Some(peers) = &mut cx.app.peers else {
+    let Some(peers) = cx.app.cluster.peers_mut() else {
         return;
     };
     let shard = match response {
@@ -123,7 +123,7 @@ fn on_response(cx: &mut Cx<'_, Node>, node: NodeId, id: u64, response: Response<
 
 /// Ends the request with this id, and returns its shard.
 fn on_reply(cx: &mut Cx<'_, Node>, id: u64, (outcome, reply): (Outcome, &[u8])) -> Option<u16> {
-    let requests = &mut cx.app.peers.as_mut()?.requests;
+    let requests = &mut cx.app.cluster.peers_mut()?.requests;
     if reply.starts_with(b"-") && requests.is_fence(id) {
         fence::on_error(cx, id, outcome);
         return None;
@@ -136,7 +136,7 @@ fn on_reply(cx: &mut Cx<'_, Node>, id: u64, (outcome, reply): (Outcome, &[u8])) 
     // The later requests of its connection must not reach the next leader, or another shard.
     if outcome == Outcome::Refused(Refusal::Fenced)
         && request.id.is_some()
-        && cx.app.owners().layout().is_some()
+        && cx.app.engine.owners().layout().is_some()
     {
         let deferred = match request.reply_to {
             ReplyTo::Client(ticket) => cx.app.loans.take_deferred(ticket.conn),
@@ -157,7 +157,9 @@ fn on_reply(cx: &mut Cx<'_, Node>, id: u64, (outcome, reply): (Outcome, &[u8])) 
 /// a later leader may have arrived already: they are then reported again after the reply.
 fn on_read(node: &mut Node, sender: NodeId, id: u64, keys: &[u8]) {
     let has_loans = node.has_loans();
-    let Some(peers) = &mut node.peers else { return };
+    let Some(peers) = node.cluster.peers_mut() else {
+        return;
+    };
     match peers.requests.pending(id).map(|request| &request.reply_to) {
         Some(&ReplyTo::Client(ticket)) => {
             let keys = messages::arguments(keys);
@@ -182,7 +184,7 @@ fn on_read(node: &mut Node, sender: NodeId, id: u64, keys: &[u8]) {
 
 fn finish(cx: &mut Cx<'_, Node>, request: &ForwardedRequest, ended: (Outcome, &[u8])) {
     let (outcome, reply) = ended;
-    if let Some(peers) = &mut cx.app.peers
+    if let Some(peers) = cx.app.cluster.peers_mut()
         && outcome == Outcome::Unknown
     {
         peers.session.on_unknown(request.shard, request.id);
@@ -211,8 +213,8 @@ fn finish(cx: &mut Cx<'_, Node>, request: &ForwardedRequest, ended: (Outcome, &[
         ReplyTo::Part(token, part) => {
             let peers = cx
                 .app
-                .peers
-                .as_ref()
+                .cluster
+                .peers()
                 .filter(|_| outcome != Outcome::Executed);
             if let Some(conn) = peers.and_then(|it| request.reply_to.client(&it.gatherings)) {
                 answer::note_failure(cx.app, conn, request.id, None);
@@ -254,7 +256,7 @@ pub(in crate::cluster) fn answer_with(
 /// Fails requests. A balancer may repeat its own through another node, so the later ones of their connections must
 /// not take effect: those fail too.
 fn fail(cx: &mut Cx<'_, Node>, requests: Vec<ForwardedRequest>, failure: Failure<'_>) {
-    let Some(peers) = cx.app.peers.as_mut().filter(|_| !requests.is_empty()) else {
+    let Some(peers) = cx.app.cluster.peers_mut().filter(|_| !requests.is_empty()) else {
         return;
     };
     let gatherings = &peers.gatherings;
@@ -289,7 +291,7 @@ pub fn give_up_closed(cx: &mut Cx<'_, Node>) {
 /// Ends the writes of these clients. A blocking command whose element is put back needs its reply for that, and goes
 /// on.
 fn give_up_writes(cx: &mut Cx<'_, Node>, clients: &BTreeSet<ConnId>) {
-    let Some(peers) = &mut cx.app.peers else {
+    let Some(peers) = cx.app.cluster.peers_mut() else {
         return;
     };
     let gatherings = &peers.gatherings;
@@ -307,7 +309,7 @@ fn give_up_writes(cx: &mut Cx<'_, Node>, clients: &BTreeSet<ConnId>) {
 
 /// After a handshake: notes whether the node has crashed with the requests that were lost on its former connection.
 pub fn on_link_ready(node: &mut Node, id: LinkId) {
-    if let Some(peers) = &mut node.peers
+    if let Some(peers) = node.cluster.peers_mut()
         && let Some(link) = peers.links.get_mut(id)
         && let Some(run) = link.identity().map(|it| it.run.clone())
     {
@@ -320,7 +322,7 @@ pub fn on_link_ready(node: &mut Node, id: LinkId) {
 
 /// The link to a node is closed: the outcome of the requests that cannot be sent again is unknown.
 pub fn on_link_lost(cx: &mut Cx<'_, Node>, node: NodeId, may_have_crashed: bool) {
-    let Some(peers) = &mut cx.app.peers else {
+    let Some(peers) = cx.app.cluster.peers_mut() else {
         return;
     };
     let lost = peers.requests.on_link_lost(node, may_have_crashed);
@@ -344,7 +346,7 @@ fn has_own_time(command: CommandId) -> bool {
 /// At every tick: fails requests that have waited too long, and sends those that have found a leader.
 pub fn tick(cx: &mut Cx<'_, Node>) {
     let now = cx.net.now();
-    let peers = cx.app.peers.as_ref();
+    let peers = cx.app.cluster.peers();
     let busy = peers.map_or_else(Vec::new, |peers| peers.requests.busy());
     let has_new_leader = busy.into_iter().map(|(shard, node)| {
         let leader = forward::leader_of(cx.app, shard);
@@ -356,7 +358,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
         )
     });
     let has_new_leader: Vec<(u16, bool)> = has_new_leader.collect();
-    let Some(peers) = &mut cx.app.peers else {
+    let Some(peers) = cx.app.cluster.peers_mut() else {
         return;
     };
     peers

@@ -93,7 +93,7 @@ pub(in crate::cluster) fn split_by_keys(
 
 /// Splits WATCH by the shards of its keys.
 pub fn watch(ctx: &mut Context<'_, '_, '_>, client: u64, keys: Args<'_>) -> Flow {
-    let (owners, mut by_shard) = (ctx.node.owners(), BTreeMap::<u16, OwnedArgs>::new());
+    let (owners, mut by_shard) = (ctx.node.engine.owners(), BTreeMap::<u16, OwnedArgs>::new());
     keys.iter()
         .for_each(|key| by_shard.entry(owners.of_key(key)).or_default().push(key));
     let parts = by_shard.iter().filter_map(|(&shard, keys)| {
@@ -117,7 +117,9 @@ pub fn by_shards(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'
         _ => merge::ok(),
     };
     let of_shard = |shard| requests.iter().map(move |it| (shard, it.clone()));
-    let parts = (0..ctx.node.owners().shards()).flat_map(of_shard).collect();
+    let parts = (0..ctx.node.engine.owners().shards())
+        .flat_map(of_shard)
+        .collect();
     scatter(ctx, spec, merge, parts)
 }
 
@@ -135,7 +137,7 @@ fn scatter(
             writes::note(ctx, *shard);
         }
     }
-    let Some(peers) = &mut ctx.node.peers else {
+    let Some(peers) = ctx.node.cluster.peers_mut() else {
         return Flow::Pending;
     };
     let token = peers.gatherings.begin(
@@ -167,7 +169,7 @@ pub fn on_reply(
     reply: (Outcome, &[u8]),
 ) -> Option<(Ticket, Outcome, Vec<u8>)> {
     failpoint::reach(Point::PartReceived);
-    let ended = node.peers.as_mut()?.gatherings.add(part, reply)?;
+    let ended = node.cluster.peers_mut()?.gatherings.add(part, reply)?;
     failpoint::reach(Point::PartsGathered);
     Some(ended)
 }

@@ -87,7 +87,7 @@ pub fn requests(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, handle: Handle) -
 /// Runs a command, unless earlier ones of its lane wait.
 fn serve(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>, handle: Handle) {
     let lane = (ctx.conn, request.head.shard);
-    let Some(peers) = &mut ctx.node.peers else {
+    let Some(peers) = ctx.node.cluster.peers_mut() else {
         return;
     };
     failpoint::reach(Point::CommandReceived);
@@ -99,7 +99,7 @@ fn serve(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>, handle: Handle) {
     let turn = peers.forwarded.on_request(lane, request.head, is_unit);
     if turn == Turn::Waits || !attempt(ctx.node, ctx.net, (lane, turn), request, handle) {
         failpoint::reach(Point::CommandParked);
-        if let Some(peers) = &mut ctx.node.peers {
+        if let Some(peers) = ctx.node.cluster.peers_mut() {
             peers
                 .forwarded
                 .park(lane, request, is_alone(|spec| spec.is(flag::READONLY)));
@@ -109,7 +109,7 @@ fn serve(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>, handle: Handle) {
 
 /// Runs parked commands that need not wait any longer. Returns true if there were any.
 pub fn resume(cx: &mut Cx<'_, Node>, handle: Handle) -> bool {
-    let peers = cx.app.peers.as_mut();
+    let peers = cx.app.cluster.peers_mut();
     let Some(peers) = peers.filter(|peers| !peers.forwarded.is_empty()) else {
         return false;
     };
@@ -136,7 +136,7 @@ pub fn resume(cx: &mut Cx<'_, Node>, handle: Handle) -> bool {
         has_run |= parked.run_independent(|read| {
             attempt(cx.app, &mut cx.net, (lane, Turn::Overtakes), read, handle)
         });
-        if let Some(peers) = &mut cx.app.peers {
+        if let Some(peers) = cx.app.cluster.peers_mut() {
             peers.forwarded.put_back(lane, parked);
         }
     }
@@ -166,13 +166,13 @@ pub fn resume_aside(cx: &mut Cx<'_, Node>, handle: Handle) -> bool {
 /// At the end of a turn: whether commands wait for the next one, because they have used up their time in this one.
 pub fn awaits_turn(node: &Node) -> bool {
     is_sliced(node)
-        && (node.peers.as_ref())
+        && (node.cluster.peers())
             .is_some_and(|peers| !peers.forwarded.is_empty() || !node.loans.aside().is_empty())
 }
 
 /// Whether forwarded commands have used up their time in this turn.
 fn is_sliced(node: &Node) -> bool {
-    (node.peers.as_ref()).is_some_and(|peers| peers.forwarded.turn_nanos > SLICE_NANOS)
+    (node.cluster.peers()).is_some_and(|peers| peers.forwarded.turn_nanos > SLICE_NANOS)
 }
 
 /// Runs or rejects a command, or sets it aside. Returns false if it has to wait in its lane.
@@ -245,7 +245,7 @@ fn run_or_reject(
 ) -> Option<Reason> {
     let Head { id, shard, .. } = request.head;
     let link = lane.0;
-    let peers = node.peers.as_ref();
+    let peers = node.cluster.peers();
     let sender = node
         .clients
         .get(link)

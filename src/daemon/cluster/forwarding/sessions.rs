@@ -32,13 +32,13 @@ const MALFORMED: &str = "ERR REPL ACK needs a session and ranges of numbers";
 
 /// The id for the next request to a shard; `None` on a standalone node.
 pub fn next_id(node: &mut Node, shard: u16) -> Option<RequestId> {
-    Some(node.peers.as_mut()?.session.next(shard))
+    Some(node.cluster.peers_mut()?.session.next(shard))
 }
 
 /// Before a write of a client is forwarded: numbers its unanswered reads. Returns false if one was sent already, so
 /// that the write must wait for its reply.
 pub fn number_reads(node: &mut Node, conn: ConnId) -> bool {
-    let (Some(client), Some(peers)) = (node.clients.get_mut(conn), &mut node.peers) else {
+    let (Some(client), Some(peers)) = (node.clients.get_mut(conn), node.cluster.peers_mut()) else {
         return true;
     };
     let (order, first) = (&mut client.pending.order, client.pending.first_unnumbered);
@@ -50,7 +50,7 @@ pub fn number_reads(node: &mut Node, conn: ConnId) -> bool {
         gatherings,
         session,
         ..
-    } = &mut **peers;
+    } = peers;
     let is_own = |request: &ForwardedRequest| {
         request.is_unnumbered_read && request.reply_to.client(gatherings) == Some(conn)
     };
@@ -75,7 +75,9 @@ pub fn number_reads(node: &mut Node, conn: ConnId) -> bool {
 
 /// A request has ended, with a reply of this length.
 pub fn on_finished(node: &mut Node, request: &ForwardedRequest, bytes: usize) {
-    let Some(peers) = &mut node.peers else { return };
+    let Some(peers) = node.cluster.peers_mut() else {
+        return;
+    };
     peers.session.on_finished(request.shard, request.id, bytes);
     if request.is_unnumbered_read
         && let Some(conn) = request.reply_to.client(&peers.gatherings)
@@ -88,7 +90,11 @@ pub fn on_finished(node: &mut Node, request: &ForwardedRequest, bytes: usize) {
 /// Sends the leaders the numbers that have ended: at each tick, and in between if their replies are long. After an
 /// unknown outcome they are a [fence](fence).
 pub fn acknowledge(node: &mut Node, now: Nanos, is_tick: bool) {
-    let Some(peers) = node.peers.as_mut().filter(|it| !it.session.is_settled()) else {
+    let Some(peers) = node
+        .cluster
+        .peers_mut()
+        .filter(|it| !it.session.is_settled())
+    else {
         return;
     };
     let bytes_min = if is_tick { 1 } else { UNACKNOWLEDGED_BYTES_MAX };
@@ -143,10 +149,10 @@ pub fn receive(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     for conn in (node.waiting.failures).acknowledge(session | OF_BALANCER, &numbers) {
         (node.waiting.requests).wake(ctx.net, Requester::of_session(conn), Reason::Balancer);
     }
-    if let Some(peers) = &mut node.peers {
+    if let Some(peers) = node.cluster.peers_mut() {
         peers.unlogged.acknowledge(session | OF_BALANCER, &numbers);
     }
-    if !node.is_loading() {
+    if !node.engine.is_loading() {
         (0..node.engine.keyspace.count())
             .for_each(|shard| once::acknowledge(node, shard, session | OF_BALANCER, &numbers));
     }
@@ -160,7 +166,9 @@ pub fn receive(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
 pub fn on_unlogged(node: &mut Node, args: Args<'_>) {
     let session = args.get(1).and_then(|it| it.try_into().ok());
     let numbers = args.get(2).map(decode_numbers);
-    if let (Some(session), Some(Ok(numbers)), Some(peers)) = (session, numbers, &mut node.peers) {
+    if let (Some(session), Some(Ok(numbers)), Some(peers)) =
+        (session, numbers, node.cluster.peers_mut())
+    {
         for range in numbers {
             (peers.unlogged).add(peers.ticks, u64::from_le_bytes(session), range);
         }
@@ -179,5 +187,5 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, shard: u16, session: u64, numbers: &
 
 /// Whether clients may number their requests: the node has loaded its data, and is standalone or has a map.
 pub fn has_sessions(node: &Node) -> bool {
-    !node.is_loading() && node.peers.as_ref().is_none_or(|peers| peers.map.is_some())
+    !node.engine.is_loading() && node.cluster.peers().is_none_or(|peers| peers.map.is_some())
 }

@@ -261,7 +261,7 @@ fn split(
     let args = command.args();
     let spec = resolve::command(args).expect("a client has sent the command");
     if !scatter_gather::is_divisible(spec.id)
-        && let Reach::One(shard) = node.owners().of_command(spec, args)
+        && let Reach::One(shard) = node.engine.owners().of_command(spec, args)
     {
         parts.push((shard, command.clone()));
         return None;

@@ -53,7 +53,7 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, wanted: Wanted) -> Flow {
         local: wanted.local.map(|_| is_settled && syncs_always(ctx.node)),
         replicas: 0,
     };
-    let is_final = match &ctx.node.peers {
+    let is_final = match ctx.node.cluster.peers() {
         Some(peers) => peers.map.is_none(),
         None => known.satisfy(wanted),
     };
@@ -70,12 +70,12 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, wanted: Wanted) -> Flow {
         term: None,
         until,
     };
-    if ctx.node.peers.is_none() {
+    if ctx.node.cluster.is_none() {
         (ctx.net).call_later(Duration::ZERO, move |cx| {
             poll_own_sync(cx, wait, now, PAUSE_FIRST);
         });
     } else {
-        let owners = ctx.node.owners().clone();
+        let owners = ctx.node.engine.owners().clone();
         writes::of_client(ctx).begin_wait(&owners, wanted);
         ask_leaders(ctx.node, ctx.net, wait);
     }
@@ -101,7 +101,7 @@ fn poll_own_sync(cx: &mut Cx<'_, Node>, wait: ShardWait, since: Nanos, pause: Du
 fn ask_leaders(node: &mut Node, net: &mut Net<'_, Node>, mut wait: ShardWait) {
     let client = node.clients.get_mut(wait.ticket.conn);
     let written = client.and_then(|it| it.written.as_mut());
-    let (Some(written), Some(peers)) = (written, &mut node.peers) else {
+    let (Some(written), Some(peers)) = (written, node.cluster.peers_mut()) else {
         return;
     };
     let limit = Duration::from_nanos(wait.until - net.now() + LATE_NANOS_MAX);
@@ -141,7 +141,7 @@ pub fn unblock(ctx: &mut Context<'_, '_, '_>, conn: ConnId, with_error: bool) ->
         local: (ticket.command == CommandId::Waitaof).then(|| syncs_always(ctx.node)),
         replicas: 0,
     };
-    if !with_error && ctx.node.peers.is_some() {
+    if !with_error && ctx.node.cluster.is_some() {
         // A second count, which needs no copies, ends first.
         let wait = ShardWait {
             ticket,

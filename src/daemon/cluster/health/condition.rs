@@ -34,7 +34,7 @@ fn own(node: &Node, peers: &Peers, is_building: bool) -> Condition {
     let log_bytes = engine.log.room_when_full();
     // A disk without space for spills counts as full, but its log has room for any number of deletions.
     let open_log_bytes = PLENTY - usize::from(node.is_disk_full());
-    let indexes = node.index_report();
+    let indexes = node.metrics.index_report();
     Condition {
         is_impaired: is_absent || engine.is_disk_impaired() || engine.value_damage().is_some(),
         is_failing: is_absent || engine.is_disk_failing(),
@@ -49,7 +49,9 @@ fn own(node: &Node, peers: &Peers, is_building: bool) -> Condition {
 
 /// Announces the condition, and updates the shortages of each shard.
 pub(in crate::cluster) fn tick(node: &mut Node) {
-    let Some(peers) = &mut node.peers else { return };
+    let Some(peers) = node.cluster.peers_mut() else {
+        return;
+    };
     let keyspace = &node.engine.keyspace;
     let shards = peers.map.as_ref().map_or(0, |map| map.shards);
     peers.conditions.withdrawn.retain(|&member| {
@@ -70,8 +72,8 @@ pub(in crate::cluster) fn tick(node: &mut Node) {
 /// Announces at once that the memory has run out: until the next tick, a leader could send more than the reserve.
 pub(in crate::cluster) fn announce_if_full(node: &mut Node) {
     let is_known = node
-        .peers
-        .as_ref()
+        .cluster
+        .peers()
         .is_none_or(|it| it.conditions.own.lacks_memory);
     if !is_known && node.memory.account.room() < 0 {
         announce(node);
@@ -82,16 +84,20 @@ pub(in crate::cluster) fn announce_if_full(node: &mut Node) {
 pub(in crate::cluster) fn announce(node: &mut Node) {
     let replicas = node.engine.keyspace.replicas();
     let scans_left = replicas.map(|it| it.store().scans_left()).sum();
-    let Some(peers) = &mut node.peers else { return };
+    let Some(peers) = node.cluster.peers_mut() else {
+        return;
+    };
     let is_building = peers.conditions.building.advances(scans_left, peers.ticks);
     let Some(own) = node
-        .peers
-        .as_deref()
+        .cluster
+        .peers()
         .map(|peers| own(node, peers, is_building))
     else {
         return;
     };
-    let Some(peers) = &mut node.peers else { return };
+    let Some(peers) = node.cluster.peers_mut() else {
+        return;
+    };
     let is_repeated =
         own.is_impaired || own != Condition::default() && peers.ticks.is_multiple_of(REPEAT_TICKS);
     for (_, link) in peers.other_links() {
@@ -105,7 +111,9 @@ pub(in crate::cluster) fn announce(node: &mut Node) {
 
 /// Derives from the conditions what no majority of each shard has.
 fn update_shortages(node: &mut Node) {
-    let Some(peers) = &mut node.peers else { return };
+    let Some(peers) = node.cluster.peers_mut() else {
+        return;
+    };
     let own = peers.conditions.own;
     peers.conditions.shortages.clear();
     node.engine.replica_room.clear();
@@ -160,7 +168,7 @@ pub(in crate::cluster) fn on_announced(
     args: Args<'_>,
 ) {
     let announced = sender.map(|sender| (sender, Condition::decode(args)));
-    if let Some(peers) = &mut node.peers {
+    if let Some(peers) = node.cluster.peers_mut() {
         peers.conditions.note(link, announced);
     }
     if announced.is_some_and(|(_, it)| it.lacks_memory) {
@@ -179,7 +187,7 @@ pub(in crate::cluster) fn drops_entries(node: &Node, shard: u16) -> bool {
     // Entries grow when they are applied, and are copied on their way to the disk.
     let unapplied = |it: &Shard| it.kept_log_bytes() - it.applied_log_bytes();
     let pending = engine.keyspace.replicas().map(unapplied).sum::<usize>() / 2;
-    match node.peers.as_deref().is_some_and(is_needed) {
+    match node.cluster.peers().is_some_and(is_needed) {
         true => account.is_exhausted(pending),
         false => account.is_critical(pending),
     }

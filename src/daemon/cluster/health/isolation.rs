@@ -61,7 +61,7 @@ fn update(peers: &mut Peers) -> bool {
 
 /// At every tick.
 pub fn tick(cx: &mut Cx<'_, Node>) {
-    let Some(peers) = &mut cx.app.peers else {
+    let Some(peers) = cx.app.cluster.peers_mut() else {
         return;
     };
     let has_fallen_silent = update(peers);
@@ -78,7 +78,9 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
 
 /// Disconnects the clients that wait for what this node cannot learn.
 fn release(cx: &mut Cx<'_, Node>) {
-    let Some(peers) = &cx.app.peers else { return };
+    let Some(peers) = cx.app.cluster.peers() else {
+        return;
+    };
     // A balancer moves its blocked clients by itself.
     let blocked = cx.app.waiting.blocked.commands.iter();
     let blocked = blocked

@@ -43,7 +43,7 @@ pub(in crate::cluster) fn commits(node: &Node) -> Vec<String> {
 /// Whether this node has begun or ceased to lead a shard since the last call.
 pub(in crate::cluster) fn take_leader_change(node: &mut Node) -> bool {
     let led: Vec<u16> = leaders(node).map(Shard::number).collect();
-    node.peers.as_mut().is_some_and(|peers| {
+    node.cluster.peers_mut().is_some_and(|peers| {
         let announced = &mut peers.readiness.announced;
         std::mem::replace(announced, led) != *announced
     })
@@ -57,7 +57,9 @@ pub(in crate::cluster) fn on_commits(node: &mut Node, text: &[u8]) {
     };
     let text = String::from_utf8_lossy(text);
     let commits: Vec<(u16, u64)> = text.split(',').filter_map(parse).collect();
-    let Some(peers) = &mut node.peers else { return };
+    let Some(peers) = node.cluster.peers_mut() else {
+        return;
+    };
     for (shard, index) in commits {
         if let Some(progress) = peers.readiness.shards.get_mut(&shard) {
             progress.on_commit(index, peers.ticks);
@@ -68,14 +70,16 @@ pub(in crate::cluster) fn on_commits(node: &mut Node, text: &[u8]) {
 /// At every tick: updates the readiness, and logs its changes.
 pub(in crate::cluster) fn tick(node: &mut Node, now: Nanos) {
     observe(node);
-    let Some((peers, (map, own))) = node.peers.as_deref().zip(node.place()) else {
+    let Some((peers, (map, own))) = node.cluster.peers().zip(node.cluster.place()) else {
         return;
     };
     let is_new =
         (peers.readiness.is_new).unwrap_or_else(|| voted_shards(map, own).next().is_none());
     let missing = missing_shards(node, now, is_new);
     let unready = judge(node, peers, map, &missing);
-    let Some(peers) = &mut node.peers else { return };
+    let Some(peers) = node.cluster.peers_mut() else {
+        return;
+    };
     peers.readiness.is_new = Some(is_new && !missing.is_empty());
     peers.readiness.was_ready |= unready.is_none();
     match (
@@ -99,7 +103,7 @@ fn voted_shards(map: &Map, node: NodeId) -> impl Iterator<Item = u16> {
 
 /// Updates the progress of each shard.
 fn observe(node: &mut Node) {
-    let (keyspace, Some(peers)) = (&node.engine.keyspace, &mut node.peers) else {
+    let (keyspace, Some(peers)) = (&node.engine.keyspace, node.cluster.peers_mut()) else {
         return;
     };
     let Some(map) = &peers.map else { return };
@@ -128,7 +132,7 @@ fn observe(node: &mut Node) {
 /// address.
 fn missing_shards(node: &Node, now: Nanos, is_new: bool) -> BTreeSet<u16> {
     let mut missing = BTreeSet::new();
-    let Some((peers, (map, own))) = node.peers.as_deref().zip(node.place()) else {
+    let Some((peers, (map, own))) = node.cluster.peers().zip(node.cluster.place()) else {
         return missing;
     };
     for (&id, member) in map.nodes.range(..own) {

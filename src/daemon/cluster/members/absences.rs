@@ -13,7 +13,7 @@ use crate::topology::target::{Absences, Target};
 /// announced its zone, which shows that the opposite link works as well.
 pub(crate) fn of(node: &Node, now: Nanos, map: &Map) -> Absences {
     let mut absences = Absences::default();
-    let Some(peers) = &node.peers else {
+    let Some(peers) = node.cluster.peers() else {
         return absences;
     };
     let limit_s = node.config.values.number("replace-after");

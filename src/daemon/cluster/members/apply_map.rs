@@ -64,7 +64,9 @@ pub fn on_meta_changed(cx: &mut Cx<'_, Node>) {
 
 /// Processes the latest map from the leader of the meta shard, and the hash seed of the cluster.
 pub fn on_map(ctx: &mut Context<'_, '_, '_>, map: Map, seed: HashSeed) {
-    let Some(peers) = &ctx.node.peers else { return };
+    let Some(peers) = ctx.node.cluster.peers() else {
+        return;
+    };
     failpoint::reach(Point::MapReceived);
     match &peers.map {
         Some(known) if known.cluster == map.cluster && known.epoch < map.epoch => {
@@ -91,20 +93,24 @@ pub fn enter_cluster(
     (shards, seed): (u16, HashSeed),
     then: impl FnOnce(&mut Cx<'_, Node>) + 'static,
 ) {
-    let Some(peers) = &mut node.peers else { return };
+    let Some(peers) = node.cluster.peers_mut() else {
+        return;
+    };
     if std::mem::replace(&mut peers.membership.is_entering, true) {
         return enter_later(net, POLL_INTERVAL, (shards, seed), then);
     }
     let files = node.engine.snapshots.files().cloned();
     let write = move || files.map_or(Ok(()), |files| persist_identity(&files, shards, seed));
     net.defer_to_disk(write, move |cx, written| {
-        if let Some(peers) = &mut cx.app.peers {
+        if let Some(peers) = cx.app.cluster.peers_mut() {
             peers.membership.is_entering = false;
         }
         match written {
             Ok(()) => {
                 cx.app.engine.reshape(shards, seed);
-                cx.app.set_shard_count(cx.app.engine.keyspace.count());
+                cx.app
+                    .config
+                    .set_shard_count(cx.app.engine.keyspace.count());
                 then(cx);
             }
             Err(error) if !is_full(&error) => cx.app.engine.fail_disk(&error),
@@ -123,7 +129,7 @@ fn enter_later(
     cluster: (u16, HashSeed),
     then: impl FnOnce(&mut Cx<'_, Node>) + 'static,
 ) {
-    net.call_later(pause, move |cx| match cx.app.place() {
+    net.call_later(pause, move |cx| match cx.app.cluster.place() {
         Some(_) => then(cx),
         None => enter_cluster(cx.app, &mut cx.net, cluster, then),
     });
@@ -150,7 +156,7 @@ pub(in crate::cluster) fn persist_identity(
 
 /// Another node may have sent a later map than the one that is applied to the meta shard here.
 pub fn apply_if_newer(cx: &mut Cx<'_, Node>, map: Map) {
-    let peers = cx.app.peers.as_ref();
+    let peers = cx.app.cluster.peers();
     let known = peers.and_then(|peers| peers.map.as_ref());
     if known.is_none_or(|known| known.epoch < map.epoch) {
         apply(cx, map);
@@ -159,7 +165,7 @@ pub fn apply_if_newer(cx: &mut Cx<'_, Node>, map: Map) {
 
 /// Applies a map: opens links, and creates and removes replicas.
 pub fn apply(cx: &mut Cx<'_, Node>, map: Map) {
-    let Some(peers) = &mut cx.app.peers else {
+    let Some(peers) = cx.app.cluster.peers_mut() else {
         return;
     };
     let own = map.node_by_name(&peers.own.name).unwrap_or(0);
@@ -173,7 +179,7 @@ pub fn apply(cx: &mut Cx<'_, Node>, map: Map) {
     if let Some(growth) = &map.growth {
         cx.app.engine.grow(map.shards);
         cx.app.engine.keyspace.set_first_shards(growth.first_shards);
-        cx.app.set_shard_count(growth.used_shards);
+        cx.app.config.set_shard_count(growth.used_shards);
     }
     cx.app.apply_catalog(map.catalog.clone(), &mut cx.net);
     apply_replicas(cx.app, &map, old.is_none());
@@ -250,7 +256,7 @@ fn persist(cx: &mut Cx<'_, Node>, map: Map, is_retry: bool) {
 /// Writes the map of this epoch after a pause, unless a later one has replaced it.
 fn persist_later(cx: &mut Cx<'_, Node>, epoch: u64, pause: Duration, is_retry: bool) {
     cx.net.call_later(pause, move |cx| {
-        if let Some((map, _)) = cx.app.place().filter(|(map, _)| map.epoch == epoch) {
+        if let Some((map, _)) = cx.app.cluster.place().filter(|(map, _)| map.epoch == epoch) {
             persist(cx, map.clone(), is_retry);
         }
     });
@@ -259,7 +265,7 @@ fn persist_later(cx: &mut Cx<'_, Node>, epoch: u64, pause: Duration, is_retry: b
 /// Creates the replicas that the map assigns to this node, and removes all others. Replicas that were planned by a
 /// later map stay.
 fn reconcile_replicas(node: &mut Node) {
-    let Some((map, own)) = node.place().map(|(map, own)| (map.clone(), own)) else {
+    let Some((map, own)) = node.cluster.place().map(|(map, own)| (map.clone(), own)) else {
         return;
     };
     let (epoch, replicas) = (map.epoch, map.replicas_on(own));

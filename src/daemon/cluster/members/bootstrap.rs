@@ -72,7 +72,11 @@ pub fn waiting_text(node: &Node) -> String {
     if let Some(address) = &options.join {
         return format!("CLUSTERDOWN this node is joining the cluster of {address}");
     }
-    let links = node.peers.iter().flat_map(|peers| peers.links.iter());
+    let links = node
+        .cluster
+        .peers()
+        .into_iter()
+        .flat_map(|peers| peers.links.iter());
     let ready = links.filter(|(_, link)| link.is_ready()).count();
     let all = options.cluster.len();
     format!("CLUSTERDOWN the cluster is starting: {ready} of {all} nodes are connected")
@@ -80,7 +84,9 @@ pub fn waiting_text(node: &Node) -> String {
 
 /// The handshake on this link is complete.
 pub fn on_link_ready(cx: &mut Cx<'_, Node>, id: LinkId) {
-    let Some(peers) = &cx.app.peers else { return };
+    let Some(peers) = cx.app.cluster.peers() else {
+        return;
+    };
     if peers.map.is_none() {
         // A plan after each link would make the messages of a bootstrap cubic in the number of nodes.
         if listed_nodes(cx.app).len() == cx.app.config.options.cluster.len() {
@@ -96,7 +102,7 @@ pub fn on_link_ready(cx: &mut Cx<'_, Node>, id: LinkId) {
 
 /// The nodes that answer at the addresses of `--cluster`, in its order.
 fn listed_nodes(node: &Node) -> Vec<&Identity> {
-    let Some(peers) = &node.peers else {
+    let Some(peers) = node.cluster.peers() else {
         return Vec::new();
     };
     let addresses = node.config.options.cluster.iter();
@@ -122,7 +128,12 @@ fn send_plan(cx: &mut Cx<'_, Node>) {
         return;
     }
     let line = format!("REPL PLAN {}", own_plan(cx.app));
-    let links = cx.app.peers.iter().flat_map(|peers| peers.links.iter());
+    let links = cx
+        .app
+        .cluster
+        .peers()
+        .into_iter()
+        .flat_map(|peers| peers.links.iter());
     for (_, link) in links.filter(|(_, link)| link.is_ready()) {
         link.send_line(&mut cx.net, &line);
     }
@@ -132,7 +143,7 @@ fn send_plan(cx: &mut Cx<'_, Node>) {
 /// the same plan.
 pub fn begin_if_first(cx: &mut Cx<'_, Node>) {
     let node = &*cx.app;
-    let peers = node.peers.as_ref();
+    let peers = node.cluster.peers();
     let Some(peers) = peers.filter(|it| it.map.is_none() && !it.membership.is_entering) else {
         return;
     };
@@ -174,7 +185,9 @@ pub fn begin_if_first(cx: &mut Cx<'_, Node>) {
 /// Sends the first map to a member that reports that it is new.
 fn send_first_map(cx: &mut Cx<'_, Node>, id: LinkId) {
     let (first, seed) = (first_map(cx.app), cx.app.engine.hash_seed());
-    let Some(peers) = &cx.app.peers else { return };
+    let Some(peers) = cx.app.cluster.peers() else {
+        return;
+    };
     let Some(link) = peers.links.get(id) else {
         return;
     };
@@ -214,14 +227,16 @@ fn first_map(node: &Node) -> Option<Map> {
 
 /// At every tick: a node without a cluster repeats its plan.
 pub fn repeat_plan(cx: &mut Cx<'_, Node>) {
-    if cx.app.place().is_none() {
+    if cx.app.cluster.place().is_none() {
         send_plan(cx);
     }
 }
 
 /// Processes the first map from another node, and the hash seed of the cluster.
 pub fn on_first_map(ctx: &mut Context<'_, '_, '_>, map: Map, seed: HashSeed) {
-    let Some(peers) = &ctx.node.peers else { return };
+    let Some(peers) = ctx.node.cluster.peers() else {
+        return;
+    };
     let is_member = map.node_by_name(&peers.own.name).is_some();
     if peers.map.is_none() && is_member && map.epoch == 1 {
         let cluster = (map.shards, seed);
@@ -239,7 +254,7 @@ pub fn is_incomplete(node: &Node, map: &Map) -> bool {
 /// Creates the replicas that the first map assigns to this node.
 pub fn create_replicas(cx: &mut Cx<'_, Node>, map: Map) {
     let node = &mut *cx.app;
-    let peers = node.peers.as_ref();
+    let peers = node.cluster.peers();
     let Some(peers) = peers.filter(|peers| peers.map.is_none()) else {
         return;
     };
@@ -264,7 +279,7 @@ pub fn create_replicas(cx: &mut Cx<'_, Node>, map: Map) {
             preferred.push(shard);
         }
     }
-    if let Some(peers) = &mut node.peers {
+    if let Some(peers) = node.cluster.peers_mut() {
         peers.membership.bootstrap = Some(Bootstrap {
             record,
             preferred,
@@ -279,7 +294,9 @@ pub fn create_replicas(cx: &mut Cx<'_, Node>, map: Map) {
 /// the elections.
 pub fn tick(cx: &mut Cx<'_, Node>) {
     let node = &mut *cx.app;
-    let Some(peers) = &mut node.peers else { return };
+    let Some(peers) = node.cluster.peers_mut() else {
+        return;
+    };
     let Some(bootstrap) = &mut peers.membership.bootstrap else {
         return;
     };

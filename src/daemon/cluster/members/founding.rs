@@ -26,8 +26,8 @@ use crate::cluster::transaction;
 
 /// The id by which programs recognize the data of this node. `None`: it loads them, or waits for its cluster.
 pub fn cluster_id(node: &Node) -> Option<ClusterId> {
-    match node.place() {
-        _ if node.is_loading() => None,
+    match node.cluster.place() {
+        _ if node.engine.is_loading() => None,
         Some((map, _)) => Some(ClusterId::of_cluster(map.cluster)),
         None => (!node.is_clustered()).then(|| standalone_id(node)),
     }
@@ -43,6 +43,7 @@ pub fn details(node: &Node) -> Details {
         .unwrap_or_default();
     let mut former: Vec<ClusterId> = stored.lines().filter_map(|it| it.parse().ok()).collect();
     let listed = node
+        .cluster
         .place()
         .into_iter()
         .flat_map(|(map, _)| map.former_clusters());

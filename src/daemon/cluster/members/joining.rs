@@ -64,7 +64,7 @@ fn proposals(node: &Node, peers: &Peers) -> Vec<Address> {
 /// At every tick: a node without a cluster asks all nodes that it is connected to, until it gets a map. A member stops
 /// looking for the nodes that no longer ask.
 pub(in crate::cluster) fn tick(cx: &mut Cx<'_, Node>) {
-    let Some(peers) = &mut cx.app.peers else {
+    let Some(peers) = cx.app.cluster.peers_mut() else {
         return;
     };
     let (ticks, applicants) = (peers.ticks, &mut peers.membership.applicants);
@@ -75,7 +75,7 @@ pub(in crate::cluster) fn tick(cx: &mut Cx<'_, Node>) {
     {
         links::reconcile(cx);
     }
-    let Some(peers) = cx.app.peers.as_ref().filter(|it| it.map.is_none()) else {
+    let Some(peers) = cx.app.cluster.peers().filter(|it| it.map.is_none()) else {
         return;
     };
     // A node of --cluster may be a member already.
@@ -100,8 +100,10 @@ pub fn receive(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         .clients
         .get(ctx.conn)
         .and_then(|it| it.peer.as_deref());
-    let (Some(peer), Some(peers)) = (peer, ctx.node.peers.as_mut().filter(|it| it.map.is_some()))
-    else {
+    let (Some(peer), Some(peers)) = (
+        peer,
+        ctx.node.cluster.peers_mut().filter(|it| it.map.is_some()),
+    ) else {
         return Flow::Continue;
     };
     let address = match peer.is_host_unknown {

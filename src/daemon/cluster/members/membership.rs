@@ -112,7 +112,7 @@ pub fn request(node: &mut Node, now: Nanos, args: &[&[u8]]) {
 
 /// Several times a second: what this node has to do as the leader of shards.
 pub fn tick(cx: &mut Cx<'_, Node>) {
-    let peers = cx.app.peers.as_ref();
+    let peers = cx.app.cluster.peers();
     let Some(map) = peers.and_then(|peers| peers.map.clone()) else {
         return;
     };
@@ -144,7 +144,9 @@ fn can_propose(node: &Node) -> bool {
 /// Proposes the map that follows from the present one without a request, if there is one.
 fn propose_next_map(node: &mut Node, now: Nanos, map: &Map) {
     let own_version = node.lifecycle.peer_version;
-    let Some(peers) = &node.peers else { return };
+    let Some(peers) = node.cluster.peers() else {
+        return;
+    };
     let moved = moved_members(peers, map);
     let version = common_version(peers, map, own_version);
     let next = match plan::with_zones(map, &peers.membership.zones) {
@@ -160,13 +162,13 @@ fn propose_next_map(node: &mut Node, now: Nanos, map: &Map) {
 /// The next step towards the target placement. If there is none, it is not looked for again until something changes.
 fn next_step(node: &mut Node, now: Nanos, map: &Map) -> Option<Map> {
     let mut state = (map.epoch, absences::of(node, now, map));
-    if node.peers.as_ref()?.membership.settled.as_ref() == Some(&state) {
+    if node.cluster.peers()?.membership.settled.as_ref() == Some(&state) {
         return None;
     }
     state.1.too_small = absences::too_small(node, map, &state.1);
     let (next, settled) = (
         plan::next(map, &state.1),
-        &mut node.peers.as_mut()?.membership.settled,
+        &mut node.cluster.peers_mut()?.membership.settled,
     );
     if next.is_none() && settled.as_ref() != Some(&state) {
         for node in &state.1.too_small {
@@ -282,7 +284,7 @@ fn difference(map: &Map, next: &Map) -> String {
 
 /// Decides on a request, as the leader of the meta shard.
 pub fn decide(ctx: &mut Context<'_, '_, '_>, request: &MembershipRequest) -> Flow {
-    let peers = ctx.node.peers.as_ref();
+    let peers = ctx.node.cluster.peers();
     let map = peers.and_then(|peers| peers.map.clone());
     let Some(map) = map.filter(|_| can_propose(ctx.node)) else {
         return Flow::Waits(Reason::Log(META));
@@ -291,19 +293,19 @@ pub fn decide(ctx: &mut Context<'_, '_, '_>, request: &MembershipRequest) -> Flo
     let next = match request {
         _ if ctx
             .node
-            .peers
-            .as_ref()
+            .cluster
+            .peers()
             .is_some_and(|it| is_outdated(it, &map, request)) =>
         {
             Ok(map.clone())
         }
         MembershipRequest::Join(name, address) => {
-            let peers = ctx.node.peers.as_ref();
+            let peers = ctx.node.cluster.peers();
             let is_reachable = |node| peers.is_some_and(|peers| peers.is_reachable(node));
             plan::join(&map, name, address, is_reachable)
         }
         MembershipRequest::Replace(name, former, address) => {
-            let peers = ctx.node.peers.as_ref();
+            let peers = ctx.node.cluster.peers();
             // The request of an earlier process may arrive after that of the running one.
             let is_free = |peers: &Peers| {
                 let mut there = map.nodes.iter().filter(|(_, it)| it.address == *address);
@@ -421,7 +423,7 @@ pub fn decide_on_contents(
     command: CommandId,
     args: Args<'_>,
 ) -> Flow {
-    let peers = ctx.node.peers.as_ref();
+    let peers = ctx.node.cluster.peers();
     let map = peers.and_then(|peers| peers.map.clone());
     // Without a lease, a deposed leader could find that a request changes nothing in its outdated catalog.
     let Some(map) = map.filter(|_| can_propose(ctx.node) && ctx.node.has_current_catalog()) else {
@@ -449,7 +451,7 @@ pub fn meet(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     let valid = Address::new(&host, port_number).filter(|it| it.is_valid() && peer_port != Some(0));
     let default = ctx.node.config.options.peer_port;
     let valid = valid.map(|it| it.or_peer_port(peer_port.or(default)));
-    match (&mut ctx.node.peers, valid) {
+    match (ctx.node.cluster.peers_mut(), valid) {
         (Some(peers), Some(address)) => {
             peers.membership.meeting.insert(address);
             ctx.reply.ok();
@@ -468,7 +470,7 @@ pub fn meet(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
 
 /// CLUSTER FORGET node, CLUSTER LEAVE: `name` is the address, host, name or number of the member that shall leave.
 pub fn leave(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, name: &str) -> Flow {
-    let map = ctx.node.place().map(|(map, _)| map);
+    let map = ctx.node.cluster.place().map(|(map, _)| map);
     let nodes = map.map_or_else(Vec::new, |map| map.nodes_called(name));
     let node = match (map, &nodes[..]) {
         (_, &[node]) => node,
@@ -491,7 +493,7 @@ pub fn leave(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, name: &s
 /// Sends the map to all nodes that do not have it yet.
 fn send_map(cx: &mut Cx<'_, Node>, map: &Map) {
     let seed = cx.app.engine.hash_seed();
-    let Some(peers) = &mut cx.app.peers else {
+    let Some(peers) = cx.app.cluster.peers_mut() else {
         return;
     };
     for (_, link) in peers.other_links() {

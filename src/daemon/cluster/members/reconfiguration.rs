@@ -49,7 +49,7 @@ pub(in crate::cluster) fn advance(node: &mut Node, shard: u16, map: &Map) -> Opt
         }
         step => step,
     };
-    let peers = node.peers.as_mut()?;
+    let peers = node.cluster.peers_mut()?;
     let is_removal =
         placement.next.is_some() && new.is_empty() && target.len() < replica.members().voters.len();
     let is_unsafe =

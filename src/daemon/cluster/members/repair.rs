@@ -73,13 +73,13 @@ pub fn start(cx: &mut Cx<'_, Node>, damage: &Damage, Remains { name, map }: Rema
             "the addresses of the other members are lost: start this node with --join ADDRESS"
         );
     }
-    cx.app.peers = Some(Box::new(peers));
+    cx.app.cluster.0 = Some(Box::new(peers));
     links::reconcile(cx);
 }
 
 /// The repair of this node, while it waits for its admission.
 pub fn pending(node: &Node) -> Option<&Repair> {
-    node.peers.as_ref()?.membership.repair.as_ref()
+    node.cluster.peers()?.membership.repair.as_ref()
 }
 
 /// The error of commands meanwhile.
@@ -93,7 +93,7 @@ pub fn waiting_text(node: &Node) -> String {
 /// At every tick, in place of all other work of a member: repeats the request.
 pub fn tick(cx: &mut Cx<'_, Node>) {
     links::tick(cx);
-    let Some(peers) = &mut cx.app.peers else {
+    let Some(peers) = cx.app.cluster.peers_mut() else {
         return;
     };
     peers.ticks += 1;
@@ -125,7 +125,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
 
 /// Processes the reply of a member: nothing, `-` and a refusal, or the seed and the map that admits this node.
 pub fn on_reply(cx: &mut Cx<'_, Node>, reply: &[u8]) {
-    let Some(peers) = &mut cx.app.peers else {
+    let Some(peers) = cx.app.cluster.peers_mut() else {
         return;
     };
     if let (Some(reason), Some(repair)) = (reply.strip_prefix(b"-"), &mut peers.membership.repair) {
@@ -153,7 +153,7 @@ pub fn on_reply(cx: &mut Cx<'_, Node>, reply: &[u8]) {
 
 /// Ends the requests, before the data are loaded again.
 fn disconnect(cx: &mut Cx<'_, Node>) {
-    if let Some(mut peers) = cx.app.peers.take() {
+    if let Some(mut peers) = cx.app.cluster.0.take() {
         for connector in peers.links.retain(|_| false) {
             cx.net.disconnect(connector);
         }
@@ -166,7 +166,7 @@ pub fn watch(node: &mut Node, now: Nanos) {
     if !is_due && !node.engine.has_former_values() {
         return;
     }
-    let Some((peers, (map, _))) = node.peers.as_deref().zip(node.place()) else {
+    let Some((peers, (map, _))) = node.cluster.peers().zip(node.cluster.place()) else {
         return;
     };
     let is_settled = map.nodes.values().all(Member::is_active)
@@ -218,7 +218,7 @@ pub fn request(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     let Ok(address) = text(4).parse() else {
         return Flow::Close;
     };
-    let (name, peers) = (text(2), ctx.node.peers.as_ref());
+    let (name, peers) = (text(2), ctx.node.cluster.peers());
     let Some((peers, map)) = peers.and_then(|peers| Some((peers, peers.map.as_ref()?))) else {
         ctx.reply.bulk(&[]);
         return Flow::Continue;

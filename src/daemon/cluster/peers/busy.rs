@@ -29,7 +29,7 @@ const SCRIPT_TICKS_MAX: u64 = 10;
 /// REPL BUSY [kind id]: a keep-alive.
 pub fn receive(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     if let Some(node) = inbound::sender(ctx)
-        && let Some(peers) = &mut ctx.node.peers
+        && let Some(peers) = ctx.node.cluster.peers_mut()
         && node != peers.own.node
     {
         let (conn, received) = (ctx.conn, peers.ticks);
@@ -61,7 +61,7 @@ fn parse_script(args: Args<'_>, announced: u64) -> Option<RemoteScript> {
 /// Kills the scripts of this kind that other nodes are running. Returns `kind` if there is one, otherwise the kind of
 /// any other script.
 pub fn kill_scripts(node: &Node, net: &mut Net<'_, Node>, kind: ScriptKind) -> Option<ScriptKind> {
-    let (peers, mut found) = (node.peers.as_ref()?, None);
+    let (peers, mut found) = (node.cluster.peers()?, None);
     let is_running = |script: &RemoteScript| peers.ticks - script.announced <= SCRIPT_TICKS_MAX;
     for busy in peers.busy.values() {
         let Some(script) = busy.script.filter(is_running) else {
@@ -81,7 +81,7 @@ pub fn kill_scripts(node: &Node, net: &mut Net<'_, Node>, kind: ScriptKind) -> O
 pub fn tick(cx: &mut Cx<'_, Node>) {
     cx.net
         .set_keepalive_limit(cx.app.config.options.busy.keepalive_limit);
-    let Some(peers) = &mut cx.app.peers else {
+    let Some(peers) = cx.app.cluster.peers_mut() else {
         return;
     };
     let (ticks, clients) = (peers.ticks, &cx.app.clients);

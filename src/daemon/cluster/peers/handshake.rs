@@ -85,7 +85,7 @@ pub fn hello(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     {
         return refuse(ctx, candidate.address, &reason);
     }
-    let peers = ctx.node.peers.as_deref();
+    let peers = ctx.node.cluster.peers();
     let own_address = identity::reported_address(ctx.node, &candidate.name, &candidate.target);
     let lifecycle = &ctx.node.lifecycle;
     let version = lifecycle.peer_version;
@@ -122,9 +122,9 @@ fn check(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<Candidate, Str
     let ip = check_connection(ctx)?;
     let now = ctx.net.now();
     let node = &*ctx.node;
-    let map = node.place().map(|(map, _)| map);
+    let map = node.cluster.place().map(|(map, _)| map);
     let missing_in = missing_in(now, node, &word(3), &word(8));
-    if node.peers.is_none() && missing_in.is_none() {
+    if node.cluster.is_none() && missing_in.is_none() {
         check_standalone(node, word(8) == JOIN_WORD)?;
         identity::certificate_error(node).map_or(Ok(()), Err)?;
     }
@@ -167,7 +167,7 @@ fn check(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<Candidate, Str
     }
     // During an upgrade, a member may be unable to prove that it is one.
     let is_stranger = map.is_some_and(|map| map.node_by_name(&name).is_none());
-    if is_stranger && !needs_proof && node.restricts_clients() {
+    if is_stranger && !needs_proof && node.access.restricts_clients() {
         return Err(MEMBERS_ONLY.to_owned());
     }
     let weakness = node.refusal_of_weaker(&name, &Protection::missing_in(&word(2)));
@@ -216,7 +216,7 @@ fn note_caller(node: &mut Node, candidate: &Candidate) -> Option<String> {
     let address = candidate.address.clone();
     node.access.admission.caller = Some(Caller { cluster, address });
     node.missed_by()?;
-    Some(match node.place() {
+    Some(match node.cluster.place() {
         Some((map, _)) => other_cluster(map.cluster),
         None => NO_CLUSTER.to_owned(),
     })
@@ -243,7 +243,7 @@ fn check_standalone(node: &Node, is_joining: bool) -> Result<(), &'static str> {
     let options = &node.config.options;
     let is_open = !has_users(node) && is_same_machine(node.lifecycle.listening.ip());
     Err(match () {
-        () if !is_joining || node.is_loading() => NO_CLUSTER,
+        () if !is_joining || node.engine.is_loading() => NO_CLUSTER,
         () if node.missed_by().is_some() => {
             "the node there has lost the data of a member: name another member in --join"
         }
@@ -384,7 +384,7 @@ fn accept(ctx: &mut Context<'_, '_, '_>, candidate: Candidate, proven: Option<Pr
         is_host_unknown,
         ..
     } = candidate;
-    let Some(peers) = &mut ctx.node.peers else {
+    let Some(peers) = ctx.node.cluster.peers_mut() else {
         // The other node connects again, and then finds a cluster.
         log::info!("the node at {address} wants to join: this node becomes a cluster");
         ctx.node.waiting.founding = Some(target);
@@ -409,7 +409,7 @@ fn accept(ctx: &mut Context<'_, '_, '_>, candidate: Candidate, proven: Option<Pr
 
 /// Another node announces its `address`, and has reached this one at `target`.
 fn learn_addresses(ctx: &mut Context<'_, '_, '_>, name: &str, address: Address, target: Address) {
-    let Some(peers) = &mut ctx.node.peers else {
+    let Some(peers) = ctx.node.cluster.peers_mut() else {
         return;
     };
     if peers.announce(name, address) {
@@ -429,7 +429,12 @@ pub fn replace_secrets(cx: &mut Cx<'_, Node>, secrets: ClusterSecrets) {
             cx.net.abort(client.conn);
         }
     }
-    let links = cx.app.peers.iter().flat_map(|peers| peers.links.iter());
+    let links = cx
+        .app
+        .cluster
+        .peers()
+        .into_iter()
+        .flat_map(|peers| peers.links.iter());
     for (_, link) in links.filter(|(_, link)| link.is_ready()) {
         match (&link.handshake, link.conn) {
             (Some(handshake), _) if handshake.is_valid(&secrets) => {
@@ -447,10 +452,10 @@ pub fn replace_secrets(cx: &mut Cx<'_, Node>, secrets: ClusterSecrets) {
 /// The map after `old` has been applied: closes the connections of members that it has removed, after a while. If it
 /// restricts the default user, closes those of other nodes that were accepted without a proof.
 pub fn on_map(cx: &mut Cx<'_, Node>, old: &Map) {
-    let map = cx.app.peers.as_ref().and_then(|peers| peers.map.as_ref());
+    let map = cx.app.cluster.peers().and_then(|peers| peers.map.as_ref());
     let Some(map) = map else { return };
     let has_new_rules = old.catalog.users.get(DEFAULT) != map.catalog.users.get(DEFAULT);
-    if has_new_rules && cx.app.restricts_clients() {
+    if has_new_rules && cx.app.access.restricts_clients() {
         let is_stranger =
             |peer: &PeerIdentity| peer.proven.is_none() && map.node_by_name(&peer.name).is_none();
         for client in cx.app.clients.iter() {
@@ -471,7 +476,7 @@ pub fn on_map(cx: &mut Cx<'_, Node>, old: &Map) {
                 clients.filter(|it| it.peer.as_ref().is_some_and(|it| is_removed(&it.name)));
             let links: Vec<ConnId> = links.map(|client| client.conn).collect();
             links.into_iter().for_each(|conn| cx.net.abort(conn));
-            if let Some(peers) = &mut cx.app.peers {
+            if let Some(peers) = cx.app.cluster.peers_mut() {
                 peers.broadcast.received.retain(|name, _| !is_removed(name));
             }
         });

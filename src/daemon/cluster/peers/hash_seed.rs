@@ -23,7 +23,11 @@ pub fn on_map(ctx: &mut Context<'_, '_, '_>, map: &Map, seed: HashSeed) {
         .voters(META)
         .first()
         .is_some_and(|replica| Some(replica.node()) == sender);
-    let known = ctx.node.peers.as_ref().and_then(|peers| peers.map.as_ref());
+    let known = ctx
+        .node
+        .cluster
+        .peers()
+        .and_then(|peers| peers.map.as_ref());
     let is_current =
         known.is_some_and(|known| known.cluster == map.cluster && known.epoch <= map.epoch);
     if !decides || !is_current || seed == ctx.node.engine.hash_seed() {

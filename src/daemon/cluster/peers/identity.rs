@@ -41,7 +41,7 @@ pub(in crate::cluster) fn own_identity(node: &Node) -> SelfIdentity {
 
 /// Whether this node takes the address `target`, at which the node with this name has reached it.
 fn takes_address(node: &Node, name: &str, target: &Address) -> bool {
-    node.peers.as_ref().is_none_or(|peers| {
+    node.cluster.peers().is_none_or(|peers| {
         let since = peers.membership.contested_since;
         let is_due = since.is_some_and(|since| peers.ticks - since >= CONTESTED_TICKS);
         peers.learns_address_from(name) && (is_due || !is_contested(node, target))
@@ -51,7 +51,7 @@ fn takes_address(node: &Node, name: &str, target: &Address) -> bool {
 /// Whether an address would replace the host name of this node by an IP address, or is the host name of another member
 /// that this node does not replace.
 fn is_contested(node: &Node, target: &Address) -> bool {
-    let Some((peers, (map, own))) = node.peers.as_deref().zip(node.place()) else {
+    let Some((peers, (map, own))) = node.cluster.peers().zip(node.cluster.place()) else {
         return false;
     };
     let Some(recorded) = peers.own_recorded_address() else {
@@ -74,7 +74,7 @@ fn is_contested(node: &Node, target: &Address) -> bool {
 /// The node with this name has proven its identity, and has reached this one at `target`.
 pub(in crate::cluster) fn on_reached(node: &mut Node, name: &str, target: Address) {
     let is_taken = takes_address(node, name, &target);
-    let peers = node.peers.as_mut();
+    let peers = node.cluster.peers_mut();
     let Some(peers) = peers.filter(|it| it.learns_address_from(name)) else {
         return;
     };
@@ -96,7 +96,7 @@ pub(in crate::cluster) fn reported_address<'a>(
     name: &str,
     target: &'a Address,
 ) -> &'a Address {
-    match node.peers.as_deref() {
+    match node.cluster.peers() {
         Some(peers) if !takes_address(node, name, target) => {
             let recorded = peers.own_recorded_address();
             let recorded = recorded.filter(|_| peers.own.address.is_unspecified());
@@ -109,7 +109,7 @@ pub(in crate::cluster) fn reported_address<'a>(
 /// At every tick while an address is contested: keeps the recorded one if it leads to this node. When the time is over,
 /// closes the links of the other nodes, so that they look their addresses up again.
 pub(in crate::cluster) fn tick(cx: &mut Cx<'_, Node>) {
-    let Some(peers) = &mut cx.app.peers else {
+    let Some(peers) = cx.app.cluster.peers_mut() else {
         return;
     };
     let since = peers.membership.contested_since;
@@ -139,8 +139,8 @@ pub(in crate::cluster) fn tick(cx: &mut Cx<'_, Node>) {
 
 /// Whether this node knows that it was removed from the cluster.
 pub(in crate::cluster) fn is_removed(node: &Node) -> bool {
-    node.peers
-        .as_ref()
+    node.cluster
+        .peers()
         .is_some_and(|peers| peers.own.is_removed)
 }
 

@@ -38,7 +38,7 @@ pub fn open(ctx: &mut Context<'_, '_, '_>, _: Args<'_>) -> Flow {
         log::info!("node at {address}: it has connected again, closing its former link");
         ctx.net.abort(conn);
     }
-    if let Some(peers) = &mut ctx.node.peers {
+    if let Some(peers) = ctx.node.cluster.peers_mut() {
         links::suspect(peers, &name, !former.is_empty());
     }
     // Changes that it could not report before.
@@ -53,7 +53,7 @@ pub fn sender(ctx: &mut Context<'_, '_, '_>) -> Option<NodeId> {
 
 /// As [`sender`], for the session of the connection `conn`.
 pub fn sender_on(node: &mut Node, conn: ConnId) -> Option<NodeId> {
-    let map = node.peers.as_ref()?.map.as_ref()?;
+    let map = node.cluster.peers()?.map.as_ref()?;
     let client = node.clients.get_mut(conn)?;
     let peer = client.peer.as_mut()?;
     if peer.epoch != map.epoch {
@@ -91,7 +91,7 @@ pub fn messages(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     let Some(from) = sender(ctx).filter(|_| !identity::is_removed(ctx.node)) else {
         return Flow::Continue;
     };
-    if let Some(peers) = &mut ctx.node.peers {
+    if let Some(peers) = ctx.node.cluster.peers_mut() {
         peers.busy.remove(&from);
     }
     condition::announce_if_full(ctx.node);
@@ -102,7 +102,10 @@ pub fn messages(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         let (shard, message, used) = match peer::decode(rest) {
             Ok(decoded) => decoded,
             Err(reason) => {
-                log::warn!("closing link of {}: {reason}", ctx.node.describe(from));
+                log::warn!(
+                    "closing link of {}: {reason}",
+                    ctx.node.cluster.describe(from)
+                );
                 return Flow::Close;
             }
         };
@@ -127,7 +130,7 @@ pub fn messages(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
 pub fn address(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     let (name, address) = (str::from_utf8(args.at(2)), str::from_utf8(args.at(3)));
     let address = address.ok().and_then(|text| text.parse().ok());
-    if let (Some(peers), Ok(name), Some(address)) = (&mut ctx.node.peers, name, address)
+    if let (Some(peers), Ok(name), Some(address)) = (ctx.node.cluster.peers_mut(), name, address)
         && peers.announce(name, address)
     {
         ctx.net.call_later(Duration::ZERO, links::reconcile);
@@ -145,8 +148,8 @@ pub fn plan(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     let names = args.iter().last().unwrap_or_default();
     if ctx
         .node
-        .peers
-        .as_ref()
+        .cluster
+        .peers()
         .is_some_and(|it| names.starts_with(it.own.name.as_bytes()))
     {
         ctx.net
@@ -165,7 +168,7 @@ pub fn clock(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     let name = peer.map_or_else(String::new, |peer| peer.name.clone());
     time::on_clock(ctx.node, ctx.net, &name, wall_ms);
     let [state, zone] = [3, 4].map(|at| args.get(at).unwrap_or_default());
-    ctx.node.on_state(&name, state, zone);
+    ctx.node.cluster.on_state(&name, state, zone);
     if sender(ctx).is_some() {
         readiness::on_commits(ctx.node, args.get(5).unwrap_or_default());
     }

@@ -106,7 +106,7 @@ fn open(net: &mut Net<'_, Node>, id: LinkId, address: &Address) -> ConnectorId {
 /// Opens the links that this node needs, and closes all others.
 pub fn reconcile(cx: &mut Cx<'_, Node>) {
     let (options, local) = (&cx.app.config.options, cx.app.lifecycle.listening);
-    let Some(peers) = &mut cx.app.peers else {
+    let Some(peers) = cx.app.cluster.peers_mut() else {
         return;
     };
     if peers.own.may_be_copy {
@@ -223,7 +223,9 @@ fn doubted_addresses(peers: &Peers, options: &Options) -> BTreeSet<Address> {
 /// After a link to a member has become ready: sends its address to the others, if the map has another one, and sends it
 /// theirs. Members that do not know each other's new address may be able to reach a third one only.
 pub fn exchange_addresses(cx: &mut Cx<'_, Node>, id: LinkId) {
-    let Some(peers) = &cx.app.peers else { return };
+    let Some(peers) = cx.app.cluster.peers() else {
+        return;
+    };
     let (Some(map), Some(new)) = (&peers.map, peers.links.get(id)) else {
         return;
     };
@@ -280,11 +282,11 @@ pub fn suspect(peers: &mut Peers, name: &str, has_former: bool) {
 /// connection by now. So it does with links that are not used for a member: a different node may have their address by
 /// now.
 pub fn tick(cx: &mut Cx<'_, Node>) {
-    let peers = cx.app.peers.as_ref();
+    let peers = cx.app.cluster.peers();
     if peers.is_some_and(|peers| peers.own.may_be_copy) {
         reconcile(cx);
     }
-    let Some(peers) = &mut cx.app.peers else {
+    let Some(peers) = cx.app.cluster.peers_mut() else {
         return;
     };
     let ticks = peers.ticks;
@@ -361,7 +363,7 @@ impl ClientFactory<Node> for LinkFactory {
 }
 
 fn link(node: &mut Node, id: LinkId) -> Option<&mut Link> {
-    node.peers.as_mut()?.links.get_mut(id)
+    node.cluster.peers_mut()?.links.get_mut(id)
 }
 
 /// Why a node cannot be reached, for messages.
@@ -426,7 +428,7 @@ impl LinkProtocol {
 
     /// A member has refused this node because it was removed from the cluster.
     fn on_removed(&self, cx: &mut Cx<'_, Node>) {
-        if let Some(peers) = &mut cx.app.peers {
+        if let Some(peers) = cx.app.cluster.peers_mut() {
             peers.own.is_removed = true;
         }
         self.reject(cx, REMOVED);
@@ -436,7 +438,7 @@ impl LinkProtocol {
     fn on_handshake(&mut self, cx: &mut Cx<'_, Node>, text: &[u8]) {
         let clock = time::message(cx.app, cx.net.wall_ms());
         let secrets = cx.app.link_secrets(cx.net.now());
-        let peers = cx.app.peers.as_mut();
+        let peers = cx.app.cluster.peers_mut();
         let Some(link) = peers.and_then(|peers| peers.links.get_mut(self.id)) else {
             return;
         };
@@ -474,7 +476,7 @@ impl Protocol<Node> for LinkProtocol {
         let secrets = cx.app.link_secrets(cx.net.now());
         let demanded = cx.app.demands_proofs().then_some(&secrets);
         let greeting = cx.app.greeting();
-        let Some(peers) = &mut cx.app.peers else {
+        let Some(peers) = cx.app.cluster.peers_mut() else {
             return;
         };
         failpoint::reach(Point::LinkDialed);
@@ -511,7 +513,7 @@ impl Protocol<Node> for LinkProtocol {
     }
 
     fn data_received(&mut self, cx: &mut Cx<'_, Node>, data: &[u8]) {
-        if let Some(peers) = &mut cx.app.peers
+        if let Some(peers) = cx.app.cluster.peers_mut()
             && let Some(link) = peers.links.get_mut(self.id)
         {
             link.ticks.received = peers.ticks;
@@ -527,7 +529,7 @@ impl Protocol<Node> for LinkProtocol {
     }
 
     fn resume_producing(&mut self, cx: &mut Cx<'_, Node>) {
-        if let Some(peers) = &mut cx.app.peers
+        if let Some(peers) = cx.app.cluster.peers_mut()
             && let Some(link) = peers.links.get_mut(self.id)
         {
             link.send_waiting(&mut cx.net);

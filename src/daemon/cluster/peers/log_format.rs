@@ -22,7 +22,12 @@ pub fn on_map(node: &mut Node) {
 /// Announces a raised format on the links that have not carried it.
 pub fn announce(cx: &mut Cx<'_, Node>) {
     let version = cx.app.engine.log.version();
-    let Some(peers) = cx.app.peers.as_mut().filter(|_| version > FIRST_VERSION) else {
+    let Some(peers) = cx
+        .app
+        .cluster
+        .peers_mut()
+        .filter(|_| version > FIRST_VERSION)
+    else {
         return;
     };
     for (_, link) in peers.other_links() {

@@ -15,7 +15,7 @@ const CLOCK_TICKS: u64 = 10;
 /// Sets the present time for a turn.
 pub fn begin(cx: &mut Cx<'_, Node>) {
     let (now, wall_ms) = (cx.net.now(), cx.net.wall_ms());
-    let peers = cx.app.peers.as_ref();
+    let peers = cx.app.cluster.peers();
     let agreed_ms = peers.and_then(|peers| peers.clocks.unix_ms(now));
     let unix_ms = agreed_ms.unwrap_or(wall_ms);
     cx.app.engine.set_time(now, wall_ms, unix_ms);
@@ -24,7 +24,7 @@ pub fn begin(cx: &mut Cx<'_, Node>) {
 /// The members have changed.
 pub fn on_map(cx: &mut Cx<'_, Node>) {
     let (now, wall_ms) = (cx.net.now(), cx.net.wall_ms());
-    if let Some(peers) = &mut cx.app.peers {
+    if let Some(peers) = cx.app.cluster.peers_mut() {
         agree(peers, now, wall_ms);
     }
     begin(cx);
@@ -33,7 +33,7 @@ pub fn on_map(cx: &mut Cx<'_, Node>) {
 /// The lines with this node's clock, state, zone and commit indices.
 pub fn message(node: &Node, wall_ms: u64) -> String {
     let mut zone = Vec::new();
-    quote::double_quoted(node.zone().as_bytes(), &mut zone);
+    quote::double_quoted(node.config.zone().as_bytes(), &mut zone);
     let (state, zone) = (node.state(), String::from_utf8_lossy(&zone));
     let line = |commits| format!("REPL CLOCK {wall_ms} {state} {zone} {commits}");
     let lines: Vec<String> = readiness::commits(node).into_iter().map(line).collect();
@@ -43,7 +43,7 @@ pub fn message(node: &Node, wall_ms: u64) -> String {
 /// Another node has sent its clock.
 pub fn on_clock(node: &mut Node, net: &Net<'_, Node>, name: &str, wall_ms: u64) {
     let (now, own_ms) = (net.now(), net.wall_ms());
-    if let Some(peers) = &mut node.peers {
+    if let Some(peers) = node.cluster.peers_mut() {
         peers.clocks.on_clock(name, now, wall_ms);
         agree(peers, now, own_ms);
     }
@@ -66,9 +66,9 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     let (now, wall_ms) = (cx.net.now(), cx.net.wall_ms());
     // The followers of a new leader are not ready without its commit index.
     let is_due = readiness::take_leader_change(cx.app)
-        || (cx.app.peers.as_ref()).is_some_and(|it| it.ticks.is_multiple_of(CLOCK_TICKS));
+        || (cx.app.cluster.peers()).is_some_and(|it| it.ticks.is_multiple_of(CLOCK_TICKS));
     let message = is_due.then(|| message(cx.app, wall_ms));
-    let Some(peers) = &mut cx.app.peers else {
+    let Some(peers) = cx.app.cluster.peers_mut() else {
         return;
     };
     agree(peers, now, wall_ms);

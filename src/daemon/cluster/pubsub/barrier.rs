@@ -36,11 +36,15 @@ pub fn advance(cx: &mut Cx<'_, Node>) {
 }
 
 fn begin(node: &mut Node, now: Nanos) {
-    let links = node.peers.iter_mut().flat_map(|peers| peers.other_links());
+    let links = node
+        .cluster
+        .peers_mut()
+        .into_iter()
+        .flat_map(|peers| peers.other_links());
     let others: Vec<NodeId> = links.map(|(other, _)| other).collect();
     let request = frames::command(&[REQUEST]);
     node.listeners.barrier.begin(now, &others, |other| {
-        let peers = node.peers.as_mut().expect("it has a link");
+        let peers = node.cluster.peers_mut().expect("it has a link");
         let id = peers.broadcast.next_id();
         let link = peers.link_to(other).expect("it is ready");
         frames::put_request(&mut link.requests, Head::of_node(id), request.args());

@@ -81,7 +81,7 @@ pub fn publish(ctx: &mut Context<'_, '_, '_>, command: CommandId, args: Args<'_>
     let receivers = pubsub::publish_command(ctx, command, args);
     let own_messages = ctx.reply.written_from(before).to_vec();
     ctx.reply.truncate(before);
-    if let Some(peers) = &mut ctx.node.peers {
+    if let Some(peers) = ctx.node.cluster.peers_mut() {
         peers.count_message(ctx.net.clock(), &ctx.node.lifecycle.run_id);
     }
     send_to_all(ctx, command, args, (receivers, own_messages), None)
@@ -97,7 +97,7 @@ pub fn send_to_all(
     answer: Option<Vec<u8>>,
 ) -> Flow {
     let can_wait = !ctx.in_transaction;
-    let nodes_left = match &mut ctx.node.peers {
+    let nodes_left = match ctx.node.cluster.peers_mut() {
         Some(peers) => send(peers, args, can_wait),
         None => 0,
     };
@@ -118,7 +118,7 @@ pub fn send_to_all(
         nodes_left,
         until: ctx.net.now() + ANSWER_MAX.as_nanos() as Nanos,
     };
-    if let Some(peers) = &mut ctx.node.peers {
+    if let Some(peers) = ctx.node.cluster.peers_mut() {
         peers.broadcast.publishes.insert(publish);
     }
     Flow::Pending
@@ -130,7 +130,7 @@ pub fn survey(ctx: &mut Context<'_, '_, '_>, command: CommandId, args: Args<'_>)
     let survey = survey::begin(ctx, question, args);
     let can_wait = !ctx.in_transaction;
     let is_needed = can_wait || matches!(question, Question::Kill | Question::Unblock);
-    let nodes_left = match &mut ctx.node.peers {
+    let nodes_left = match ctx.node.cluster.peers_mut() {
         Some(peers) if is_needed && !survey.is_complete() => send(peers, args, can_wait),
         _ => 0,
     };
@@ -155,7 +155,7 @@ pub fn survey(ctx: &mut Context<'_, '_, '_>, command: CommandId, args: Args<'_>)
         nodes_left,
         until: ctx.net.now() + ANSWER_MAX.as_nanos() as Nanos,
     };
-    if let Some(peers) = &mut ctx.node.peers {
+    if let Some(peers) = ctx.node.cluster.peers_mut() {
         peers.broadcast.publishes.insert(pending);
     }
     Flow::Barrier
@@ -181,8 +181,8 @@ fn send(peers: &mut Peers, args: Args<'_>, can_wait: bool) -> usize {
 /// Sends the loaded scripts to each node that has started since the last call.
 fn supply_scripts(node: &mut Node) {
     let Some(peers) = node
-        .peers
-        .as_mut()
+        .cluster
+        .peers_mut()
         .filter(|_| node.waiting.script.is_none())
     else {
         return;
@@ -206,7 +206,7 @@ pub fn on_response(cx: &mut Cx<'_, Node>, id: u64, response: Response<'_>) {
     if cx.app.listeners.barrier.on_answer(id) {
         return;
     }
-    let peers = cx.app.peers.as_mut();
+    let peers = cx.app.cluster.peers_mut();
     if let Some((_, key)) = peers.and_then(|peers| peers.broadcast.requests.remove(&id)) {
         let reply = if let Response::Reply(reply) = response {
             reply
@@ -219,7 +219,7 @@ pub fn on_response(cx: &mut Cx<'_, Node>, id: u64, response: Response<'_>) {
 
 /// Adds the reply of one node, which is empty if there is none, and answers the client after the last one.
 fn add_answer(cx: &mut Cx<'_, Node>, key: usize, reply: &[u8]) {
-    let Some(peers) = &mut cx.app.peers else {
+    let Some(peers) = cx.app.cluster.peers_mut() else {
         return;
     };
     let publishes = &mut peers.broadcast.publishes;
@@ -256,8 +256,8 @@ pub fn on_link_lost(cx: &mut Cx<'_, Node>, lost: NodeId) {
     cx.app.listeners.barrier.on_link_lost(lost);
     if cx
         .app
-        .peers
-        .as_ref()
+        .cluster
+        .peers()
         .is_some_and(|peers| peers.own.node != lost)
     {
         invalidation::invalidate_all(cx.app);
@@ -284,7 +284,11 @@ fn is_message_of(publish: &PendingPublish, conn: ConnId) -> bool {
 
 /// Whether a message of a client waits for the answers of other nodes.
 pub(super) fn has_pending_message(node: &Node, conn: ConnId) -> bool {
-    let mut publishes = node.peers.iter().flat_map(|it| &it.broadcast.publishes);
+    let mut publishes = node
+        .cluster
+        .peers()
+        .into_iter()
+        .flat_map(|it| &it.broadcast.publishes);
     publishes.any(|(_, publish)| is_message_of(publish, conn))
 }
 
@@ -294,7 +298,7 @@ pub(super) fn answer_pending_messages(cx: &mut Cx<'_, Node>, conn: ConnId) {
 }
 
 fn give_up(cx: &mut Cx<'_, Node>, is_over: impl Fn(NodeId, &PendingPublish) -> bool) {
-    let Some(peers) = &mut cx.app.peers else {
+    let Some(peers) = cx.app.cluster.peers_mut() else {
         return;
     };
     let (requests, publishes) = (&mut peers.broadcast.requests, &peers.broadcast.publishes);
@@ -353,7 +357,9 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>) {
         }
         barrier::REQUEST => reply.int(1),
         messages::PAUSE => {
-            (ctx.node).merge_pause_state(ctx.net, args.get(1).unwrap_or_default());
+            (ctx.node)
+                .waiting
+                .merge_pause_state(ctx.net, args.get(1).unwrap_or_default());
             reply.int(1);
         }
         command if parse::is(command, "SCRIPT") => {
@@ -411,7 +417,7 @@ fn listen(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) {
     };
     commit_notices::on_listen(ctx.node, ctx.conn, listening.wants_commits);
     let (sender, conn) = (inbound::sender(ctx), ctx.conn);
-    let Some(peers) = &mut ctx.node.peers else {
+    let Some(peers) = ctx.node.cluster.peers_mut() else {
         return;
     };
     let is_listening = listening.events.is_enabled() || listening.has_caches;
@@ -430,13 +436,13 @@ fn listen(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) {
 
 /// At every tick: finds the numbers of new members that listen. They have missed all changes so far.
 fn identify_listeners(node: &mut Node) {
-    let peers = node.peers.as_ref();
+    let peers = node.cluster.peers();
     let listeners = peers.into_iter().flat_map(|it| &it.broadcast.listeners);
     let unknown = listeners.filter(|(_, (node, _))| *node == 0);
     let unknown: Vec<ConnId> = unknown.map(|(&conn, _)| conn).collect();
     for conn in unknown {
         let sender = inbound::sender_on(node, conn);
-        if let (Some(sender), Some(peers)) = (sender, &mut node.peers)
+        if let (Some(sender), Some(peers)) = (sender, node.cluster.peers_mut())
             && let Some((node, _)) = peers.broadcast.listeners.get_mut(&conn)
         {
             *node = sender;
@@ -447,7 +453,8 @@ fn identify_listeners(node: &mut Node) {
 
 /// Whether every node that answers reads for clients with caches has a connection on which it reports changes.
 fn has_all_reports(node: &mut Node) -> bool {
-    let Some(peers) = (node.peers.as_mut()).filter(|_| !node.listeners.tracking.is_empty()) else {
+    let Some(peers) = (node.cluster.peers_mut()).filter(|_| !node.listeners.tracking.is_empty())
+    else {
         return true;
     };
     let nodes: Vec<NodeId> = peers.other_links().map(|(node, _)| node).collect();
@@ -475,7 +482,7 @@ pub fn on_invalidated(cx: &mut Cx<'_, Node>, flush: u64, encoded: &[u8]) {
 /// `flush` has changed any keys.
 fn invalidate(node: &mut Node, flush: u64, mut args: Args<'_>) {
     let writer = |node: &Node, id| {
-        (node.peers.as_ref()).map_or(Writer::NONE, |it| it.broadcast.own_writer(id))
+        (node.cluster.peers()).map_or(Writer::NONE, |it| it.broadcast.own_writer(id))
     };
     if args.is_empty() {
         return invalidation::invalidate_all_by(node, writer(node, flush));
@@ -489,7 +496,9 @@ fn invalidate(node: &mut Node, flush: u64, mut args: Args<'_>) {
 
 /// Empties all caches after this node has become the leader of a shard and has applied the changes of the former one.
 pub fn invalidate_after_elections(node: &mut Node) {
-    let Some(peers) = &mut node.peers else { return };
+    let Some(peers) = node.cluster.peers_mut() else {
+        return;
+    };
     let keyspace = &node.engine.keyspace;
     let mut is_new = false;
     for number in 0..keyspace.count() {

@@ -54,7 +54,7 @@ pub(super) fn on_message(ctx: &mut Context<'_, '_, '_>) {
         .clients
         .get(ctx.conn)
         .and_then(|it| it.peer.as_ref());
-    if let (Some(sender), Some(peers)) = (sender, &mut ctx.node.peers)
+    if let (Some(sender), Some(peers)) = (sender, ctx.node.cluster.peers_mut())
         && let Some(received) = peers.broadcast.received.get_mut(&sender.name)
     {
         received.count += 1;
@@ -65,7 +65,7 @@ pub(super) fn on_message(ctx: &mut Context<'_, '_, '_>) {
 pub(super) fn on_count(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) {
     let client = ctx.node.clients.get(ctx.conn);
     let sender = client.and_then(|it| it.peer.as_ref());
-    let (Some(sender), Some(peers)) = (sender, &mut ctx.node.peers) else {
+    let (Some(sender), Some(peers)) = (sender, ctx.node.cluster.peers_mut()) else {
         return;
     };
     let count = args.get(2).and_then(number::parse_u64);
@@ -99,7 +99,7 @@ pub(super) fn on_count(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) {
 
 /// REPL LOST: interrupts the subscribers that this command would reach, on all nodes.
 pub fn report_lost(ctx: &mut Context<'_, '_, '_>, command: CommandId, channel: &[u8]) -> Flow {
-    if let Some(peers) = &mut ctx.node.peers {
+    if let Some(peers) = ctx.node.cluster.peers_mut() {
         // It counts as a message, so that a node which it does not reach notices a gap later.
         peers.count_message(ctx.net.clock(), &ctx.node.lifecycle.run_id);
         let request = frames::command(&[LOST, table::spec(command).name.as_bytes(), channel]);
@@ -135,7 +135,7 @@ fn interrupt_channel(ctx: &mut Context<'_, '_, '_>, command: CommandId, channel:
 /// Before the map after `old` closes any link: a member that it removes will never open a new one.
 pub fn on_map(cx: &mut Cx<'_, Node>, old: &Map) {
     for (&id, member) in &old.nodes {
-        let Some(peers) = &mut cx.app.peers else {
+        let Some(peers) = cx.app.cluster.peers_mut() else {
             return;
         };
         let is_kept = |map: &Map| map.node_by_name(&member.name).is_some();
@@ -157,7 +157,7 @@ pub fn on_map(cx: &mut Cx<'_, Node>, old: &Map) {
 
 /// Just before this node closes its connections at a planned stop: sends the final number of its messages.
 pub fn on_stop(cx: &mut Cx<'_, Node>) {
-    let Some(peers) = &mut cx.app.peers else {
+    let Some(peers) = cx.app.cluster.peers_mut() else {
         return;
     };
     peers.announce_last_message_count(cx.net.now(), &cx.app.lifecycle.run_id);

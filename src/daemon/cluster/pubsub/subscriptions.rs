@@ -30,7 +30,7 @@ const KINDS: [SubscriptionKind; 3] = [
 
 /// Announces the numbers of this node's subscribers that the other nodes do not have.
 pub fn announce(node: &mut Node) {
-    let (pubsub, Some(peers)) = (&mut node.listeners.pubsub, &mut node.peers) else {
+    let (pubsub, Some(peers)) = (&mut node.listeners.pubsub, node.cluster.peers_mut()) else {
         return;
     };
     let changed = std::mem::take(pubsub.changed.get_or_insert_default());
@@ -64,7 +64,9 @@ pub fn receive(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) {
     let number = |at| Some(number::parse_u64(args.get(at)?)? as usize);
     // Notes the id of the sender in the record of its link.
     inbound::sender(ctx);
-    let (Some(peers), Some(kind), Some(count)) = (&mut ctx.node.peers, number(1), number(3)) else {
+    let (Some(peers), Some(kind), Some(count)) =
+        (ctx.node.cluster.peers_mut(), number(1), number(3))
+    else {
         return;
     };
     let of_node = peers.broadcast.subscribers.entry(ctx.conn).or_default();
@@ -80,7 +82,7 @@ pub fn of_others(
     node: &Node,
     kind: SubscriptionKind,
 ) -> impl Iterator<Item = &BTreeMap<Box<[u8]>, usize>> {
-    node.peers.iter().flat_map(move |peers| {
+    node.cluster.peers().into_iter().flat_map(move |peers| {
         let all = peers.broadcast.subscribers.iter();
         all.filter_map(move |(&conn, counts)| {
             let sender = node.clients.get(conn)?.peer.as_ref()?.node;

@@ -71,7 +71,7 @@ fn decode_guard(args: Args<'_>) -> Option<Guard> {
 /// REPL TAKEOVER session:number. Returns `None` if the connection cannot take over.
 pub fn begin(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Option<Flow> {
     let former = RequestId::parse(args.at(2))?;
-    ctx.node.peers.as_ref()?;
+    ctx.node.cluster.peers()?;
     let cuts = &mut ctx.node.listeners.cuts;
     if !cuts.take_over(ctx.conn, (former.session, former.number)) {
         return None;
@@ -84,7 +84,9 @@ pub fn begin(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Option<Flow> {
 /// so that this node gets all key events after their markers.
 pub fn flush(node: &mut Node, net: &mut Net<'_, Node>) {
     for guard in std::mem::take(&mut node.listeners.cuts.requested) {
-        let Some(peers) = &mut node.peers else { return };
+        let Some(peers) = node.cluster.peers_mut() else {
+            return;
+        };
         let request = encode_guard(ANNOUNCEMENT, guard);
         let mut nodes = BTreeSet::new();
         for (other, link) in peers.other_links().filter(|(_, it)| it.is_upgraded()) {
@@ -103,7 +105,12 @@ pub(super) fn on_announcement(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) {
     let (Some(sender), Some(guard)) = (inbound::sender(ctx), decode_guard(args)) else {
         return;
     };
-    if let Some(link) = ctx.node.peers.as_mut().and_then(|it| it.link_to(sender)) {
+    if let Some(link) = ctx
+        .node
+        .cluster
+        .peers_mut()
+        .and_then(|it| it.link_to(sender))
+    {
         let request = encode_guard(CONFIRMATION, guard);
         frames::put_request(&mut link.requests, Head::of_node(0), request.args());
     }
@@ -121,7 +128,9 @@ pub(super) fn on_confirmation(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) {
 
 /// Sends the first marker of a cut.
 fn start(node: &mut Node, net: &mut Net<'_, Node>, guard: Guard) {
-    let Some(peers) = &mut node.peers else { return };
+    let Some(peers) = node.cluster.peers_mut() else {
+        return;
+    };
     let own = peers.own.node;
     let others = peers.other_links().map(|(other, _)| other);
     let origins = others.chain([own]).collect();
@@ -135,7 +144,7 @@ pub(super) fn receive(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) {
     };
     apply(ctx.node, ctx.net, &marker, sender);
     // The new node would not wait for the marker of a node that it does not reach, so that must not complete the cut.
-    let own = ctx.node.peers.as_ref().map(|it| it.own.node);
+    let own = ctx.node.cluster.peers().map(|it| it.own.node);
     if own.is_some_and(|it| marker.origins.contains(&it)) {
         send_once(ctx.node, ctx.net, &marker);
     }
@@ -143,7 +152,9 @@ pub(super) fn receive(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) {
 
 /// Puts the marker between the messages of this node, for all other nodes and for itself, unless it is there already.
 fn send_once(node: &mut Node, net: &mut Net<'_, Node>, marker: &Marker) {
-    let Some(peers) = &mut node.peers else { return };
+    let Some(peers) = node.cluster.peers_mut() else {
+        return;
+    };
     if !node.listeners.cuts.note_sent(net.now(), marker.guard) {
         return;
     }
@@ -158,7 +169,9 @@ fn send_once(node: &mut Node, net: &mut Net<'_, Node>, marker: &Marker) {
 }
 
 fn apply(node: &mut Node, net: &mut Net<'_, Node>, marker: &Marker, origin: NodeId) {
-    let Some(peers) = &mut node.peers else { return };
+    let Some(peers) = node.cluster.peers_mut() else {
+        return;
+    };
     let own = peers.own.node;
     let listed = marker.origins.iter().copied().filter(|&it| it != own);
     let mut origins: BTreeSet<NodeId> = listed.chain([OWN]).collect();

@@ -32,23 +32,24 @@ fn ranges(owners: &Owners) -> Ranges {
 
 /// Whether each key is in the shard that the [`routes`] name.
 pub fn are_routes_exact(node: &Node) -> bool {
-    node.owners()
+    node.engine
+        .owners()
         .layout()
         .is_none_or(|it| it.moves.is_empty() && it.to.pinned.is_empty() && it.to.stayed.is_empty())
 }
 
 /// The shard that cluster clients are shown for each slot.
 pub fn slots(node: &Node) -> Slots {
-    let shards = node.place().map_or(0, |(map, _)| map.shards);
+    let shards = node.cluster.place().map_or(0, |(map, _)| map.shards);
     let spread = (node.config.values.get("cluster-masters") == "all")
-        .then(|| ranges(node.owners()))
+        .then(|| ranges(node.engine.owners()))
         .filter(|it| it.prefixes.values().any(|&is_spread| is_spread) && it.slots.shards <= shards);
-    spread.map_or_else(|| node.owners().shown_slots(), |it| it.slots)
+    spread.map_or_else(|| node.engine.owners().shown_slots(), |it| it.slots)
 }
 
 /// The leader of a shard, as far as this node knows or the members have announced.
 pub fn leader(node: &Node, shard: u16) -> Option<NodeId> {
-    let peers = node.peers.as_ref()?;
+    let peers = node.cluster.peers()?;
     let claims = peers.leaders.terms.range((shard, 0)..=(shard, NodeId::MAX));
     let claims = claims.filter(|&(&(_, member), _)| peers.is_reachable(member));
     let announced = claims.max_by_key(|(_, term)| **term).map(|(it, _)| it.1);
@@ -72,7 +73,7 @@ pub fn substitute(peers: &Peers, shard: u16) -> Option<NodeId> {
 /// The master of a shard for client libraries: its leader, or another replica as soon as that leaves the cluster.
 /// So clients have the whole time of the removal to turn to other nodes.
 pub fn master(node: &Node, shard: u16) -> Option<NodeId> {
-    let (peers, leader) = (node.peers.as_ref()?, leader(node, shard)?);
+    let (peers, leader) = (node.cluster.peers()?, leader(node, shard)?);
     let member = peers.map.as_ref()?.nodes.get(&leader);
     match member.is_some_and(Member::is_active) {
         true => Some(leader),
@@ -83,7 +84,7 @@ pub fn master(node: &Node, shard: u16) -> Option<NodeId> {
 /// The fields of `INFO ROUTES`, each a list: whether the percent-encoded prefixes are spread, the shard from each slot
 /// on, and the member that is the [`master`] of each shard.
 pub fn routes(node: &Node) -> [(&'static str, Vec<String>); 3] {
-    let ranges = ranges(node.owners());
+    let ranges = ranges(node.engine.owners());
     let encoded = |&byte: &u8| match byte.is_ascii_alphanumeric() {
         true => char::from(byte).to_string(),
         false => format!("%{byte:02X}"),
@@ -122,7 +123,7 @@ pub fn spare_clients(node: &Node) -> i64 {
 /// At every tick: sends the shards that this node leads on the links that lack them, unless every member has all
 /// shards.
 pub fn announce(node: &mut Node) {
-    let (keyspace, Some(peers)) = (&node.engine.keyspace, &mut node.peers) else {
+    let (keyspace, Some(peers)) = (&node.engine.keyspace, node.cluster.peers_mut()) else {
         return;
     };
     let led = keyspace
@@ -154,7 +155,7 @@ pub fn announce(node: &mut Node) {
 
 /// LEADS: replaces the shards that a member has announced.
 pub fn on_announced(node: &mut Node, sender: Option<NodeId>, args: Args<'_>) {
-    let (Some(sender), Some(peers)) = (sender, &mut node.peers) else {
+    let (Some(sender), Some(peers)) = (sender, node.cluster.peers_mut()) else {
         return;
     };
     let numbers: Vec<Option<u64>> = args.skip(1).iter().map(number::parse_u64).collect();

@@ -83,7 +83,7 @@ pub(super) fn may_be_harmed(notices: &Notices, client: &Client) -> bool {
 
 /// A connection has ended. node-redis closes the one for sharded subscriptions after its last one.
 pub(super) fn on_closed(node: &mut Node, conn: ConnId) {
-    let (Some(peers), Some(client)) = (&mut node.peers, node.clients.get(conn)) else {
+    let (Some(peers), Some(client)) = (node.cluster.peers_mut(), node.clients.get(conn)) else {
         return;
     };
     let notices = &mut peers.notices;
@@ -102,7 +102,7 @@ pub(super) fn on_closed(node: &mut Node, conn: ConnId) {
 
 /// At every tick, before messages are sent: finds such programs among the listeners, and reports them.
 pub(super) fn tick(now: Nanos, node: &mut Node) {
-    let Some(peers) = &mut node.peers else {
+    let Some(peers) = node.cluster.peers_mut() else {
         return;
     };
     return_reports(peers);

@@ -108,7 +108,7 @@ pub fn listen(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     // The balancer follows the changes itself.
     let is_listener = is_on && !ctx.client().is_guarded();
     let uses_replicas = ctx.client().modes.allow_stale_reads;
-    if let Some(peers) = &mut ctx.node.peers {
+    if let Some(peers) = ctx.node.cluster.peers_mut() {
         let notices = &mut peers.notices;
         // A client that connects to a departing node has outdated slots.
         let version = (notices.version).saturating_sub(notices.is_departing().into());
@@ -132,7 +132,7 @@ fn is_up(peers: &Peers, member: NodeId) -> bool {
 
 /// The current table; `None` while a shard has no reachable replica.
 fn table(node: &Node) -> Option<Table> {
-    let (peers, slots) = (node.peers.as_ref()?, masters::slots(node));
+    let (peers, slots) = (node.cluster.peers()?, masters::slots(node));
     let master = |(_, shard)| {
         let master = masters::master(node, shard).filter(|&it| is_up(peers, it));
         Some((shard, master.or_else(|| masters::substitute(peers, shard))?))
@@ -151,7 +151,7 @@ fn table(node: &Node) -> Option<Table> {
 fn compare(cx: &mut Cx<'_, Node>) {
     let (now, main) = (cx.net.now(), masters::master(cx.app, MAIN));
     let is_stopping = cx.app.lifecycle.stopping != Stopping::No;
-    let (Some(new), Some(peers)) = (table(cx.app), &mut cx.app.peers) else {
+    let (Some(new), Some(peers)) = (table(cx.app), cx.app.cluster.peers_mut()) else {
         return;
     };
     let departs = new.is_departing && !peers.notices.is_departing();
@@ -218,14 +218,14 @@ fn is_withheld(node: &Node, peers: &Peers, conn: ConnId, client: &Client) -> boo
 
 /// Whether the message for a listener has to wait for this node's [turn](turns).
 fn needs_turn(node: &Node, conn: ConnId) -> bool {
-    let (Some(peers), Some(client)) = (&node.peers, node.clients.get(conn)) else {
+    let (Some(peers), Some(client)) = (node.cluster.peers(), node.clients.get(conn)) else {
         return false;
     };
     node_redis::is_possible(&peers.notices, conn, client) && !is_withheld(node, peers, conn, client)
 }
 
 fn push(cx: &mut Cx<'_, Node>, conns: &[ConnId]) {
-    let Some(peers) = cx.app.peers.as_mut().filter(|_| !conns.is_empty()) else {
+    let Some(peers) = cx.app.cluster.peers_mut().filter(|_| !conns.is_empty()) else {
         return;
     };
     let version = peers.notices.version;
@@ -234,7 +234,7 @@ fn push(cx: &mut Cx<'_, Node>, conns: &[ConnId]) {
     let [for_unnamed, for_named] = [false, true]
         .map(|is_certain| assignments::for_node_redis(cx.net.now(), peers, is_certain));
     for &conn in conns {
-        let (Some(peers), Some(client)) = (&cx.app.peers, cx.app.clients.get(conn)) else {
+        let (Some(peers), Some(client)) = (cx.app.cluster.peers(), cx.app.clients.get(conn)) else {
             continue;
         };
         let edits_slots = node_redis::is_possible(&peers.notices, conn, client);
@@ -249,7 +249,7 @@ fn push(cx: &mut Cx<'_, Node>, conns: &[ConnId]) {
             continue;
         };
         output::push(cx.app, &mut cx.net, conn, message);
-        if let Some(peers) = &mut cx.app.peers
+        if let Some(peers) = cx.app.cluster.peers_mut()
             && edits_slots
             && peers.notices.is_departing()
         {
@@ -260,7 +260,7 @@ fn push(cx: &mut Cx<'_, Node>, conns: &[ConnId]) {
 
 /// At every tick: finds changes, and sends them to the listeners that need not wait for their next request.
 pub fn tick(cx: &mut Cx<'_, Node>) {
-    if cx.app.peers.is_none() || cx.app.is_loading() {
+    if cx.app.cluster.is_none() || cx.app.engine.is_loading() {
         return;
     }
     masters::announce(cx.app);
@@ -268,7 +268,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     let now = cx.net.now();
     node_redis::tick(now, cx.app);
     let is_stopping = cx.app.lifecycle.stopping != Stopping::No;
-    let Some(peers) = &mut cx.app.peers else {
+    let Some(peers) = cx.app.cluster.peers_mut() else {
         return;
     };
     send_hosts(peers);
@@ -280,7 +280,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
 
 /// Whether the message for a listener has to wait for another reason than this node's turn.
 fn must_wait(now: Nanos, node: &Node, conn: ConnId) -> bool {
-    let (Some(peers), Some(client)) = (&node.peers, node.clients.get(conn)) else {
+    let (Some(peers), Some(client)) = (node.cluster.peers(), node.clients.get(conn)) else {
         return false;
     };
     // node-redis fails the commands that have no reply five seconds after the message.
@@ -293,7 +293,7 @@ fn must_wait(now: Nanos, node: &Node, conn: ConnId) -> bool {
 
 fn send_due(cx: &mut Cx<'_, Node>) {
     let (now, node) = (cx.net.now(), &*cx.app);
-    let Some(notices) = node.peers.as_ref().map(|it| &it.notices) else {
+    let Some(notices) = node.cluster.peers().map(|it| &it.notices) else {
         return;
     };
     let due = notices.listeners.iter().filter(|&(&conn, &version)| {
@@ -305,7 +305,7 @@ fn send_due(cx: &mut Cx<'_, Node>) {
         (due.map(|(&conn, _)| conn)).partition(|&it| must_wait(now, node, it));
     let (in_turn, mut ready): (Vec<ConnId>, Vec<ConnId>) =
         ready.into_iter().partition(|&it| needs_turn(node, it));
-    let Some(peers) = &mut cx.app.peers else {
+    let Some(peers) = cx.app.cluster.peers_mut() else {
         return;
     };
     if in_turn.is_empty() {
@@ -327,7 +327,7 @@ fn send_due(cx: &mut Cx<'_, Node>) {
 #[inline]
 pub fn accepts_input(cx: &mut Cx<'_, Node>, data: &[u8], is_between: bool) -> bool {
     let (conn, node) = (cx.net.id(), &mut *cx.app);
-    let (Some(peers), Some(client)) = (&node.peers, node.clients.get(conn)) else {
+    let (Some(peers), Some(client)) = (node.cluster.peers(), node.clients.get(conn)) else {
         return true;
     };
     let notices = &peers.notices;
@@ -348,7 +348,7 @@ pub fn accepts_input(cx: &mut Cx<'_, Node>, data: &[u8], is_between: bool) -> bo
         let (now, is_redirected) = (cx.net.now(), is_named(node, client));
         if !needs_turn(node, conn)
             || !is_redirected
-                && (node.peers.as_mut()).is_some_and(|it| turns::take_at_once(now, it))
+                && (node.cluster.peers_mut()).is_some_and(|it| turns::take_at_once(now, it))
         {
             push(cx, &[conn]);
         }
@@ -360,7 +360,7 @@ fn accepts_ioredis(cx: &mut Cx<'_, Node>, data: &[u8], is_between: bool) -> bool
     let (conn, now, node) = (cx.net.id(), cx.net.now(), &mut *cx.app);
     let main = masters::leader(node, MAIN);
     let follows_masters = node.config.values.get("cluster-notices") == "all";
-    let (Some(peers), Some(client)) = (&node.peers, node.clients.get_mut(conn)) else {
+    let (Some(peers), Some(client)) = (node.cluster.peers(), node.clients.get_mut(conn)) else {
         return true;
     };
     let (notices, since, active) = (
@@ -417,7 +417,7 @@ fn accepts_ioredis(cx: &mut Cx<'_, Node>, data: &[u8], is_between: bool) -> bool
 /// A connection has ended. ioredis reads the slots, and asks Sentinel, on one that it closes afterwards.
 pub fn on_closed(node: &mut Node, conn: ConnId) {
     node_redis::on_closed(node, conn);
-    let (Some(peers), Some(client)) = (&mut node.peers, node.clients.get(conn)) else {
+    let (Some(peers), Some(client)) = (node.cluster.peers_mut(), node.clients.get(conn)) else {
         return;
     };
     let notices = &mut peers.notices;
@@ -478,7 +478,7 @@ pub fn receive(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> bool {
 
 /// HOSTS: adds the addresses that another member knows, and its [turns].
 fn on_hosts(now: Nanos, node: &mut Node, sender: Option<NodeId>, args: Args<'_>) {
-    let Some(peers) = &mut node.peers else {
+    let Some(peers) = node.cluster.peers_mut() else {
         return;
     };
     let parse = |word: &[u8]| str::from_utf8(word).ok()?.parse::<IpAddr>().ok();

@@ -90,7 +90,7 @@ pub fn begin(cx: &mut Cx<'_, Node>, conn: ConnId, then: Then) {
 }
 
 fn can_ask_leaders(node: &Node) -> bool {
-    node.peers.is_some() && node.is_cluster_upgraded()
+    node.cluster.is_some() && node.cluster.is_cluster_upgraded()
 }
 
 fn run(cx: &mut Cx<'_, Node>, mut catch_up: CatchUp) {
@@ -185,7 +185,7 @@ fn advance(cx: &mut Cx<'_, Node>, catch_up: &mut CatchUp) -> Result<bool, String
 fn give_up_cut(cx: &mut Cx<'_, Node>, cut: Option<Vec<u8>>) {
     if let Some(cut) = cut {
         let poll = ask_main(cx, &[b"BACKUP", b"CUT", b"END", &cut]);
-        cx.app.end_poll(poll);
+        cx.app.cluster.end_poll(poll);
     }
 }
 
@@ -211,10 +211,17 @@ fn ask(cx: &mut Cx<'_, Node>, questions: Vec<Question>) -> u64 {
 /// # Errors
 /// The most severe error among them.
 fn take_replies(node: &mut Node, token: u64) -> Result<Option<Vec<Value>>, String> {
-    if node.poll(token).is_some_and(|poll| !poll.is_complete()) {
+    if node
+        .cluster
+        .poll(token)
+        .is_some_and(|poll| !poll.is_complete())
+    {
         return Ok(None);
     }
-    let poll = node.end_poll(token).expect("only its owner ends a poll");
+    let poll = node
+        .cluster
+        .end_poll(token)
+        .expect("only its owner ends a poll");
     let replies = poll
         .values()
         .map_err(|(_, text)| String::from_utf8_lossy(&text).into_owned())?;

@@ -15,7 +15,7 @@ const CHECK_TICKS: u64 = 100;
 
 /// Requests each commit at once from all leaders, at least until the next check.
 pub fn want(node: &mut Node) {
-    if let Some(peers) = &mut node.peers {
+    if let Some(peers) = node.cluster.peers_mut() {
         peers.commits.are_wanted = true;
     }
 }
@@ -23,8 +23,8 @@ pub fn want(node: &mut Node) {
 /// Ends that request unless a client has sent `READONLY`. A full node repeats it in each turn.
 pub fn tick(node: &mut Node) {
     if let Some(peers) = node
-        .peers
-        .as_mut()
+        .cluster
+        .peers_mut()
         .filter(|it| it.ticks.is_multiple_of(CHECK_TICKS))
     {
         peers.commits.are_wanted = node.clients.iter().any(|it| it.modes.allow_stale_reads);
@@ -33,7 +33,7 @@ pub fn tick(node: &mut Node) {
 
 /// Notes whether the node that has opened the link `conn` needs commits at once.
 pub fn on_listen(node: &mut Node, conn: ConnId, wants_commits: bool) {
-    let (keyspace, Some(peers)) = (&mut node.engine.keyspace, &mut node.peers) else {
+    let (keyspace, Some(peers)) = (&mut node.engine.keyspace, node.cluster.peers_mut()) else {
         return;
     };
     peers.commits.listeners.retain(|&it| it != conn);
@@ -46,7 +46,10 @@ pub fn on_listen(node: &mut Node, conn: ConnId, wants_commits: bool) {
 
 /// At the end of a turn: moves the timer to the next notice that no append has replaced.
 pub fn set_timer(cx: &mut Cx<'_, Node>) {
-    let (due, Some(peers)) = (cx.app.engine.keyspace.next_notice(), &mut cx.app.peers) else {
+    let (due, Some(peers)) = (
+        cx.app.engine.keyspace.next_notice(),
+        cx.app.cluster.peers_mut(),
+    ) else {
         return;
     };
     if let Some((_, timer)) = peers.commits.timer.take_if(|it| Some(it.0) != due) {

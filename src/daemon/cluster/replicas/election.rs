@@ -18,7 +18,7 @@ pub fn timeout_ticks(node: &Node) -> u64 {
 
 /// At every tick of the node.
 pub fn tick(cx: &mut Cx<'_, Node>) {
-    let peers = cx.app.peers.as_ref();
+    let peers = cx.app.cluster.peers();
     if peers.is_some_and(|peers| !peers.has_raft_timer) {
         tick_raft(cx);
     }
@@ -27,8 +27,8 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
 /// The leaders whose processes seem to have ended: their ports refuse connections, and their own links are closed.
 fn ended_leaders(node: &Node) -> Vec<NodeId> {
     let Some((peers, map)) = node
-        .peers
-        .as_ref()
+        .cluster
+        .peers()
         .and_then(|it| Some((it, it.map.as_ref()?)))
     else {
         return Vec::new();
@@ -58,7 +58,7 @@ fn tick_raft(cx: &mut Cx<'_, Node>) {
     let length_nanos = length.as_nanos() as u64;
     let clocks = cx.app.engine.clocks(cx.net.clock());
     let ended = ended_leaders(cx.app);
-    let (keyspace, Some(peers)) = (&mut cx.app.engine.keyspace, &mut cx.app.peers) else {
+    let (keyspace, Some(peers)) = (&mut cx.app.engine.keyspace, cx.app.cluster.peers_mut()) else {
         return;
     };
     for &busy in peers.busy.keys() {

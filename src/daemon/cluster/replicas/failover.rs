@@ -136,7 +136,7 @@ pub fn to_others(ctx: &mut Context<'_, '_, '_>) -> Flow {
 
 /// CLUSTER FAILOVER [FORCE | TAKEOVER]: this node takes over.
 pub fn cluster_failover(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
-    if ctx.node.peers.is_none() {
+    if ctx.node.cluster.is_none() {
         return ctx.error(NO_CLUSTER);
     }
     let is = |word| args.len() == 3 && parse::is(args.at(2), word);
@@ -158,7 +158,7 @@ fn syntax_error(ctx: &mut Context<'_, '_, '_>) -> Flow {
 
 fn begin(ctx: &mut Context<'_, '_, '_>, request: &Request) -> Flow {
     let node = &*ctx.node;
-    let Some(peers) = &node.peers else {
+    let Some(peers) = node.cluster.peers() else {
         return ctx.error(NO_REPLICAS);
     };
     let Some(map) = peers.map.as_ref().filter(|_| !route::has_no_map(node)) else {
@@ -182,7 +182,7 @@ fn begin(ctx: &mut Context<'_, '_, '_>, request: &Request) -> Flow {
         requested_epoch: 0,
     };
     log::info!("failover requested by {}", ctx.client().connection.peer);
-    if let Some(peers) = &mut ctx.node.peers {
+    if let Some(peers) = ctx.node.cluster.peers_mut() {
         peers.transfers.failover = Some(failover);
     }
     Flow::Later(LateReply::WHEN_DONE)
@@ -269,7 +269,7 @@ fn can_lead(peers: &Peers, map: &Map, node: NodeId) -> bool {
 
 fn abort(ctx: &mut Context<'_, '_, '_>) -> Flow {
     let now = ctx.net.now();
-    let peers = ctx.node.peers.as_mut();
+    let peers = ctx.node.cluster.peers_mut();
     let Some(peers) = peers.filter(|peers| peers.transfers.is_failing_over()) else {
         return ctx.error(NOT_IN_PROGRESS);
     };
@@ -308,7 +308,9 @@ fn to_revert(map: &Map, abandoned: &Failover) -> BTreeMap<u16, NodeId> {
 /// At every tick: requests the chosen leaders, and answers the client when they lead or the time is over.
 pub fn tick(cx: &mut Cx<'_, Node>) {
     let (node, now) = (&*cx.app, cx.net.now());
-    let Some(peers) = &node.peers else { return };
+    let Some(peers) = node.cluster.peers() else {
+        return;
+    };
     let (Some(failover), Some(map)) = (&peers.transfers.failover, &peers.map) else {
         return;
     };
@@ -335,7 +337,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     }
     if !is_recorded && is_due {
         let (epoch, leaders) = (map.epoch, failover.leaders.clone());
-        let peers = cx.app.peers.as_mut();
+        let peers = cx.app.cluster.peers_mut();
         if let Some(failover) = peers.and_then(|peers| peers.transfers.failover.as_mut()) {
             failover.requested_epoch = epoch;
         }
@@ -383,7 +385,7 @@ fn has_arrived(node: &Node, peers: &Peers, map: &Map, failover: &Failover) -> bo
 }
 
 fn finish(cx: &mut Cx<'_, Node>, result: TaskResult, next: Option<Failover>) {
-    let Some(peers) = &mut cx.app.peers else {
+    let Some(peers) = cx.app.cluster.peers_mut() else {
         return;
     };
     let failover = std::mem::replace(&mut peers.transfers.failover, next);

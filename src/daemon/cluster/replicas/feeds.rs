@@ -36,7 +36,7 @@ type Read = Result<Option<BTreeMap<u16, ReadEntries>>, String>;
 
 /// At every tick: begins feeds for the replicas that Raft would send a snapshot. Returns those that need one.
 pub(super) fn begin(node: &mut Node, now: Nanos, mut requests: Vec<(u16, u64)>) -> Vec<(u16, u64)> {
-    let (Some(peers), engine) = (&mut node.peers, &mut node.engine) else {
+    let (Some(peers), engine) = (node.cluster.peers_mut(), &mut node.engine) else {
         return requests;
     };
     let mut begun = BTreeMap::<NodeId, (u64, BTreeMap<u16, FedReplica>)>::new();
@@ -90,8 +90,8 @@ pub(super) fn begin(node: &mut Node, now: Nanos, mut requests: Vec<(u16, u64)>) 
 pub(in crate::cluster) fn flush(cx: &mut Cx<'_, Node>) {
     let (now, node) = (cx.net.now(), &mut *cx.app);
     let Some(peers) = node
-        .peers
-        .as_mut()
+        .cluster
+        .peers_mut()
         .filter(|it| !it.feeds.running.is_empty())
     else {
         return;
@@ -156,7 +156,7 @@ fn end_finished(keyspace: &mut Keyspace, feed: &mut Feed, now: Nanos) {
 /// Reads the next records of a feed on another thread, once it has sent those before.
 fn read_next(cx: &mut Cx<'_, Node>, receiver: NodeId) {
     let node = &mut *cx.app;
-    let feed = (node.peers.as_mut()).and_then(|it| it.feeds.running.get_mut(&receiver));
+    let feed = (node.cluster.peers_mut()).and_then(|it| it.feeds.running.get_mut(&receiver));
     let feed = feed.filter(|it| matches!(it.reading, Reading::At(_)));
     let feed = feed.filter(|it| it.replicas.values().all(|it| it.read.is_empty()));
     let (Some(feed), Some(files)) = (feed, node.engine.snapshots.files()) else {
@@ -196,7 +196,7 @@ fn on_read(
     cursor: Box<Cursor>,
     read: Read,
 ) {
-    let feed = (cx.app.peers.as_mut()).and_then(|it| it.feeds.running.get_mut(&receiver));
+    let feed = (cx.app.cluster.peers_mut()).and_then(|it| it.feeds.running.get_mut(&receiver));
     let Some(feed) = feed.filter(|it| it.number == number) else {
         return;
     };

@@ -51,8 +51,10 @@ enum When {
 
 /// Starts to transfer a shard to another replica, unless a transfer is in progress.
 pub fn begin(node: &mut Node, shard: u16, to: u64) {
-    let transferee = node.describe(ReplicaId(to).node());
-    let Some(peers) = &mut node.peers else { return };
+    let transferee = node.cluster.describe(ReplicaId(to).node());
+    let Some(peers) = node.cluster.peers_mut() else {
+        return;
+    };
     if peers.transfers.current.is_none() {
         log::info!(
             "shard {}: transferring the leadership to {transferee}",
@@ -77,13 +79,15 @@ fn is_impaired(node: &Node) -> bool {
 /// Whether this node should lead no shard.
 fn gives_up_all(node: &Node) -> bool {
     let is_behind = |peers: &Peers| peers.transfers.reach.is_behind();
-    is_impaired(node) || node.peers.as_deref().is_some_and(is_behind)
+    is_impaired(node) || node.cluster.peers().is_some_and(is_behind)
 }
 
 /// Several times a second: transfers a shard that another replica should lead.
 pub fn tick(node: &mut Node, map: &Map) {
     let gives_up_all = gives_up_all(node);
-    let Some(peers) = &mut node.peers else { return };
+    let Some(peers) = node.cluster.peers_mut() else {
+        return;
+    };
     announce_reach(peers, map);
     let transfers = &peers.transfers;
     let pause = match (gives_up_all, transfers.failures) {
@@ -100,7 +104,7 @@ pub fn tick(node: &mut Node, map: &Map) {
 
 /// Whether this node leads a shard that another one can take over, now or when it has caught up.
 pub fn has_more(node: &Node) -> bool {
-    let Some(peers) = &node.peers else {
+    let Some(peers) = node.cluster.peers() else {
         return false;
     };
     let map = peers.map.as_ref();
@@ -111,7 +115,7 @@ pub fn has_more(node: &Node) -> bool {
 /// The next shard to transfer, and the replica that should lead it.
 fn next(node: &Node, map: &Map, when: When) -> Option<(u16, u64)> {
     let (is_impaired, gives_up_all) = (is_impaired(node), gives_up_all(node));
-    let peers = node.peers.as_ref()?;
+    let peers = node.cluster.peers()?;
     let is_urgent = node.engine.is_disk_stuck() || node.lifecycle.stopping != Stopping::No;
     let can_lead = |id: &u64| {
         let node = ReplicaId(*id).node();
@@ -186,9 +190,11 @@ pub fn on_reach(ctx: &mut Context<'_, '_, '_>, count: &[u8]) {
         .clients
         .get(ctx.conn)
         .and_then(|it| it.peer.as_ref());
-    if let (Some(sender), Some(peers), Some(count)) =
-        (sender, &mut ctx.node.peers, number::parse_u64(count))
-    {
+    if let (Some(sender), Some(peers), Some(count)) = (
+        sender,
+        ctx.node.cluster.peers_mut(),
+        number::parse_u64(count),
+    ) {
         peers
             .transfers
             .reach
@@ -199,7 +205,7 @@ pub fn on_reach(ctx: &mut Context<'_, '_, '_>, count: &[u8]) {
 /// At every tick and at the end of every turn: moves the present transfer on.
 pub fn advance(node: &mut Node) {
     let (timeout, is_impaired) = (election::timeout_ticks(node), is_impaired(node));
-    let (engine, Some(peers)) = (&mut node.engine, &mut node.peers) else {
+    let (engine, Some(peers)) = (&mut node.engine, node.cluster.peers_mut()) else {
         return;
     };
     let Some(Transfer { shard, to, started }) = peers.transfers.current else {
@@ -245,7 +251,7 @@ fn can_leave_pending(engine: &Engine<Held>, shard: u16, to: u64) -> bool {
 
 /// Begins the next transfer of a node that stops. With one in each tick, it would stop while it leads many shards.
 fn continue_handover(node: &mut Node) {
-    let map = node.peers.as_ref().and_then(|peers| peers.map.as_ref());
+    let map = node.cluster.peers().and_then(|peers| peers.map.as_ref());
     if let Some((shard, to)) = map.and_then(|map| next(node, map, When::Now)) {
         begin(node, shard, to);
         advance(node);

@@ -32,7 +32,7 @@ fn has_quorum(peers: &Peers, map: &Map) -> bool {
 
 /// The member that clients should use; `None` if this node reaches no majority.
 pub fn master(node: &Node) -> Option<NodeId> {
-    let peers = node.peers.as_ref().filter(|_| !route::has_no_map(node))?;
+    let peers = node.cluster.peers().filter(|_| !route::has_no_map(node))?;
     let map = peers.map.as_ref().filter(|map| has_quorum(peers, map))?;
     // Without a replica, this node only guesses the leader, and another one each time.
     let preferred = || {
@@ -49,8 +49,8 @@ pub fn master(node: &Node) -> Option<NodeId> {
 /// With `sentinel-roles yes`, the address of the master if this node is to report that it is a replica.
 pub fn reported_master(node: &Node) -> Option<&Address> {
     let peers = node
-        .peers
-        .as_ref()
+        .cluster
+        .peers()
         .filter(|_| node.config.values.get("sentinel-roles") == "yes")?;
     let master = master(node).filter(|&id| id != peers.own.node)?;
     Some(&peers.map.as_ref()?.nodes.get(&master)?.address)
@@ -71,7 +71,7 @@ pub fn is_channel(name: &[u8]) -> bool {
 
 /// Whether the leader of the first shard is the master that was announced last.
 fn is_announced(node: &Node) -> bool {
-    node.peers.as_ref().is_none_or(|peers| {
+    node.cluster.peers().is_none_or(|peers| {
         let leader = node
             .engine
             .keyspace
@@ -89,7 +89,7 @@ pub fn announce(cx: &mut Cx<'_, Node>) {
     }
     let keyspace = &cx.app.engine.keyspace;
     let is_elected = keyspace.is_absent(0) || keyspace.leader(0).is_some();
-    let (Some(master), Some(peers)) = (master(cx.app), &mut cx.app.peers) else {
+    let (Some(master), Some(peers)) = (master(cx.app), cx.app.cluster.peers_mut()) else {
         return;
     };
     let is_substitute = master == peers.own.node && !cx.app.engine.keyspace.is_leader(0);
@@ -117,7 +117,7 @@ pub fn announce(cx: &mut Cx<'_, Node>) {
 
 /// Announces the members that have joined, so that clients add them to their sentinels.
 fn announce_members(cx: &mut Cx<'_, Node>) {
-    let Some(peers) = &mut cx.app.peers else {
+    let Some(peers) = cx.app.cluster.peers_mut() else {
         return;
     };
     let (Some(map), Some(master)) = (&peers.map, peers.transfers.master.clone()) else {
@@ -136,7 +136,7 @@ fn announce_members(cx: &mut Cx<'_, Node>) {
 /// nothing else.
 pub fn tick(cx: &mut Cx<'_, Node>) {
     announce_members(cx);
-    let Some(peers) = &mut cx.app.peers else {
+    let Some(peers) = cx.app.cluster.peers_mut() else {
         return;
     };
     let (Some(map), Some(master)) = (&peers.map, peers.transfers.master.clone()) else {

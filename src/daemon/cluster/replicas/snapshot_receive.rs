@@ -66,7 +66,11 @@ pub fn frame(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         },
         _ => return Flow::Close,
     };
-    let peers = ctx.node.peers.as_mut().expect("the sender is a member");
+    let peers = ctx
+        .node
+        .cluster
+        .peers_mut()
+        .expect("the sender is a member");
     // Not within a session: jobs are started.
     if peers.snapshots.arrived.is_empty() {
         ctx.net.call_later(Duration::ZERO, process_arrived);
@@ -76,7 +80,7 @@ pub fn frame(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
 }
 
 fn process_arrived(cx: &mut Cx<'_, Node>) {
-    let peers = cx.app.peers.as_mut();
+    let peers = cx.app.cluster.peers_mut();
     let arrived = peers.map(|peers| std::mem::take(&mut peers.snapshots.arrived));
     for (source, frame) in arrived.into_iter().flatten() {
         match frame {
@@ -90,7 +94,12 @@ fn process_arrived(cx: &mut Cx<'_, Node>) {
 
 /// Drops the unfinished snapshot of a shard, unless a job has its file: no frame ends an abandoned transfer.
 fn drop_earlier(cx: &mut Cx<'_, Node>, shard: u16) {
-    let mut all = cx.app.peers.iter().flat_map(|it| &it.snapshots.incoming);
+    let mut all = cx
+        .app
+        .cluster
+        .peers()
+        .into_iter()
+        .flat_map(|it| &it.snapshots.incoming);
     let earlier = all.find(|(_, it)| it.part.shard == shard && it.worker.is_some());
     if let Some((source, serial)) = earlier.map(|(&from, it)| (source_of(from, it), it.serial)) {
         remove(cx, source.node, serial);
@@ -114,10 +123,10 @@ fn begin(cx: &mut Cx<'_, Node>, source: Source, meta: Meta) {
     let is_large = || keyspace.shard(part.shard).store().memory_bytes() > doubled_max;
     let has_file = is_wanted && files.is_some() && part.shard != META;
     // Only the load of a file spills.
-    let stays_in_file =
-        has_file && (is_large() || node.memory.account.room() < 0 || node.cold_bytes_max() > 0);
+    let stays_in_file = has_file
+        && (is_large() || node.memory.account.room() < 0 || node.config.cold_bytes_max() > 0);
     let is_writing = node.engine.snapshots.is_writing(part.shard);
-    let peers = node.peers.as_mut();
+    let peers = node.cluster.peers_mut();
     let peers = peers.filter(|it| {
         !it.snapshots.is_receiving(part.shard) && it.ticks >= it.snapshots.paused_until
     });
@@ -158,7 +167,7 @@ fn begin(cx: &mut Cx<'_, Node>, source: Source, meta: Meta) {
 
 /// Informs the engine of the snapshot files that are being written here.
 fn update_receiving(node: &mut Node) {
-    if let Some(peers) = &node.peers {
+    if let Some(peers) = node.cluster.peers() {
         let incoming = peers.snapshots.incoming.values();
         let shards = incoming.map(|incoming| incoming.part.shard);
         node.engine.snapshots.receiving = shards.collect();
@@ -166,14 +175,20 @@ fn update_receiving(node: &mut Node) {
 }
 
 fn incoming<'c>(cx: &'c mut Cx<'_, Node>, from: NodeId, serial: u64) -> Option<&'c mut Incoming> {
-    let incoming = cx.app.peers.as_mut()?.snapshots.incoming.get_mut(&from)?;
+    let incoming = cx
+        .app
+        .cluster
+        .peers_mut()?
+        .snapshots
+        .incoming
+        .get_mut(&from)?;
     (incoming.serial == serial).then_some(incoming)
 }
 
 /// At every tick: drops snapshots whose sender is gone or silent. One that a job is working on stays until the job
 /// ends, because it has the file.
 pub fn tick(node: &mut Node) {
-    let (clients, Some(peers)) = (&node.clients, &mut node.peers) else {
+    let (clients, Some(peers)) = (&node.clients, node.cluster.peers_mut()) else {
         return;
     };
     let all = &mut peers.snapshots.incoming;
@@ -191,7 +206,7 @@ pub fn tick(node: &mut Node) {
 
 /// Records the memory that a snapshot which stays in its file will take.
 fn on_size(cx: &mut Cx<'_, Node>, source: Source, bytes: usize) {
-    let Some(peers) = &mut cx.app.peers else {
+    let Some(peers) = cx.app.cluster.peers_mut() else {
         return;
     };
     let incoming = peers.snapshots.incoming.get(&source.node);
@@ -206,8 +221,8 @@ fn on_size(cx: &mut Cx<'_, Node>, source: Source, bytes: usize) {
 
 /// Processes a block, or the end of the snapshot.
 fn on_block(cx: &mut Cx<'_, Node>, source: Source, block: Option<Vec<u8>>) {
-    let has_tiering = cx.app.cold_bytes_max() > 0;
-    let peers = cx.app.peers.as_mut();
+    let has_tiering = cx.app.config.cold_bytes_max() > 0;
+    let peers = cx.app.cluster.peers_mut();
     let incoming = peers.and_then(|peers| peers.snapshots.incoming.get_mut(&source.node));
     let is_same =
         |incoming: &&mut Incoming| (incoming.id, incoming.conn) == (source.id, source.conn);
@@ -246,7 +261,7 @@ fn feed(cx: &mut Cx<'_, Node>, from: NodeId, serial: u64) {
         resident_bytes: incoming.resident_bytes,
     });
     if !fits(cx.app, shard, unloaded, &blocks) {
-        if let Some(peers) = &mut cx.app.peers {
+        if let Some(peers) = cx.app.cluster.peers_mut() {
             peers.snapshots.paused_until = peers.ticks + PAUSE_TICKS;
         }
         let error = io::Error::other("it does not fit into the memory of this process");
@@ -277,7 +292,7 @@ struct Unloaded {
 /// shards that are not loaded yet.
 fn fits(node: &Node, shard: u16, unloaded: Option<Unloaded>, blocks: &[Vec<u8>]) -> bool {
     let (account, keyspace) = (&node.memory.account, &node.engine.keyspace);
-    let (Some(arrived), Some(peers)) = (unloaded, &node.peers) else {
+    let (Some(arrived), Some(peers)) = (unloaded, node.cluster.peers()) else {
         return shard == META || !account.is_critical(0);
     };
     let freed = |shard| {
@@ -291,7 +306,7 @@ fn fits(node: &Node, shard: u16, unloaded: Option<Unloaded>, blocks: &[Vec<u8>])
     };
     // The sender keeps what must stay in memory too. Its further values give way to spills, as those of this node do.
     let size = sizes.get(&shard).copied();
-    let (needed, of_others) = match node.cold_bytes_max() {
+    let (needed, of_others) = match node.config.cold_bytes_max() {
         0 => {
             let others = sizes.iter().filter(|(other, _)| is_pending(**other));
             let others = others.map(|(&other, bytes)| bytes.saturating_sub(freed(other)));
@@ -351,7 +366,7 @@ fn on_built(cx: &mut Cx<'_, Node>, from: NodeId, serial: u64, built: io::Result<
 
 fn remove(cx: &mut Cx<'_, Node>, from: NodeId, serial: u64) -> Option<Incoming> {
     incoming(cx, from, serial)?;
-    let removed = cx.app.peers.as_mut()?.snapshots.incoming.remove(&from);
+    let removed = cx.app.cluster.peers_mut()?.snapshots.incoming.remove(&from);
     update_receiving(cx.app);
     removed
 }
@@ -359,7 +374,7 @@ fn remove(cx: &mut Cx<'_, Node>, from: NodeId, serial: u64) -> Option<Incoming> 
 fn give_up(cx: &mut Cx<'_, Node>, from: NodeId, serial: u64, error: &io::Error) {
     log::warn!(
         "cannot receive a snapshot from {}: {error}",
-        cx.app.describe(from)
+        cx.app.cluster.describe(from)
     );
     if let Some(incoming) = remove(cx, from, serial) {
         respond(cx, source_of(from, &incoming), Response::Retry);

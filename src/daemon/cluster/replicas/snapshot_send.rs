@@ -46,11 +46,11 @@ const BLOCKS_AHEAD_MAX: usize = 16;
 const SILENCE_MAX: Duration = Duration::from_secs(20);
 
 fn outgoing(node: &Node) -> Option<&Outgoing> {
-    node.peers.as_ref()?.snapshots.outgoing.as_ref()
+    node.cluster.peers()?.snapshots.outgoing.as_ref()
 }
 
 fn outgoing_mut(node: &mut Node, id: u64) -> Option<&mut Outgoing> {
-    let outgoing = node.peers.as_mut()?.snapshots.outgoing.as_mut();
+    let outgoing = node.cluster.peers_mut()?.snapshots.outgoing.as_mut();
     outgoing.filter(|outgoing| outgoing.id == id)
 }
 
@@ -80,7 +80,9 @@ fn begin(cx: &mut Cx<'_, Node>, shard: u16, to: u64) {
     log_format::announce(cx);
     let now = cx.net.now();
     let node = &mut *cx.app;
-    let Some(peers) = &mut node.peers else { return };
+    let Some(peers) = node.cluster.peers_mut() else {
+        return;
+    };
     let receiver = ReplicaId(to).node();
     if peers.link_to(receiver).is_none() {
         return;
@@ -141,7 +143,7 @@ fn send_frame(
     // In place: a block may have a long value.
     frame.reserve_exact(9);
     frame.splice(..0, [kind].into_iter().chain(id.to_le_bytes()));
-    let peers = node.peers.as_mut();
+    let peers = node.cluster.peers_mut();
     let link = peers.and_then(|peers| peers.link_to(ReplicaId(to).node()));
     if let Some(link) = link {
         link.send(net, "SNAPSHOT", frame);
@@ -162,8 +164,8 @@ fn pull(node: &mut Node) {
 pub fn on_delivery(cx: &mut Cx<'_, Node>, reader: ReaderId, delivery: Delivery) {
     let node = &mut *cx.app;
     let outgoing = node
-        .peers
-        .as_mut()
+        .cluster
+        .peers_mut()
         .and_then(|peers| peers.snapshots.outgoing.as_mut());
     let Some(outgoing) = outgoing.filter(|outgoing| outgoing.reader == reader) else {
         return;
@@ -223,7 +225,7 @@ fn end_if_over(cx: &mut Cx<'_, Node>) {
     let shard = cx.app.engine.keyspace.shard(outgoing.shard);
     let followers = shard.followers();
     let follower = followers.iter().find(|follower| follower.replica == to);
-    let peers = cx.app.peers.as_ref();
+    let peers = cx.app.cluster.peers();
     let is_reachable = peers.is_some_and(|peers| peers.is_reachable(ReplicaId(to).node()));
     match follower {
         Some(follower) if follower.matched >= index => drop(end(cx.app, "installed")),
@@ -246,7 +248,7 @@ pub fn on_link_lost(node: &mut Node, lost: NodeId) {
 
 /// A shard was replaced, and with it the snapshot that was being sent.
 pub fn forget(node: &mut Node, shard: u16) {
-    if let Some(peers) = &mut node.peers
+    if let Some(peers) = node.cluster.peers_mut()
         && let Some(outgoing) = peers.snapshots.outgoing.take_if(|it| it.shard == shard)
     {
         node.engine.cancel_reader(outgoing.reader);
@@ -262,7 +264,7 @@ fn abandon(node: &mut Node, reason: &str) {
 }
 
 fn end(node: &mut Node, result: &str) -> Option<Outgoing> {
-    let outgoing = node.peers.as_mut()?.snapshots.outgoing.take()?;
+    let outgoing = node.cluster.peers_mut()?.snapshots.outgoing.take()?;
     failpoint::reach(Point::SnapshotSendEnded);
     node.engine.cancel_reader(outgoing.reader);
     node.engine
@@ -272,7 +274,7 @@ fn end(node: &mut Node, result: &str) -> Option<Outgoing> {
     let (shard, receiver) = (shard_name(outgoing.shard), ReplicaId(outgoing.to).node());
     log::info!(
         "shard {shard}: snapshot for {}: {result}",
-        node.describe(receiver)
+        node.cluster.describe(receiver)
     );
     Some(outgoing)
 }

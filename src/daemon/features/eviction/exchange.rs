@@ -23,7 +23,7 @@ pub const REQUEST: &[u8] = b"EVICT";
 
 /// Whether this node exchanges the messages.
 fn is_enabled(node: &Node) -> bool {
-    node.place().is_some()
+    node.cluster.place().is_some()
 }
 
 /// Ten times a second.
@@ -58,7 +58,7 @@ pub fn flush(cx: &mut Cx<'_, Node>) {
                 move |cx: &mut Cx<'_, Node>| cx.app.engine.keyspace.announce(shard, index);
             cx.net.call_later(Duration::ZERO, announce);
         }
-        let link = node.peers.as_mut().and_then(|peers| peers.link_to(to));
+        let link = node.cluster.peers_mut().and_then(|peers| peers.link_to(to));
         if let Some(link) = link {
             let args = frames::command(&[REQUEST, &(policy, message).encode()]);
             frames::put_request(&mut link.requests, Head::of_node(0), args.args());

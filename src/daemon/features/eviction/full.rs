@@ -30,7 +30,7 @@ fn is_full(node: &Node) -> bool {
 }
 
 fn epoch(node: &Node) -> u64 {
-    node.place().map_or(0, |(map, _)| map.epoch)
+    node.cluster.place().map_or(0, |(map, _)| map.epoch)
 }
 
 /// Reports that this node is full, and forgets the old reports of others.

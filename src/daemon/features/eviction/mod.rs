@@ -89,7 +89,9 @@ pub fn has_full_follower(node: &Node, shard: u16) -> bool {
     let followers = &node.evictions.full_followers;
     let is_reached = |follower: &FullFollower| {
         let bytes = node.engine.keyspace.shard(shard).store().data_bytes();
-        node.place().is_some_and(|it| it.0.epoch == follower.epoch)
+        node.cluster
+            .place()
+            .is_some_and(|it| it.0.epoch == follower.epoch)
             && follower.limit.is_some_and(|it| bytes >= it.0)
     };
     !followers.is_empty()
@@ -98,7 +100,7 @@ pub fn has_full_follower(node: &Node, shard: u16) -> bool {
 
 /// The bytes to evict. A snapshot that is being received takes memory only until it replaces a store.
 pub fn excess_bytes(node: &Node) -> usize {
-    let (peers, excess) = (node.peers.as_ref(), node.excess_bytes());
+    let (peers, excess) = (node.cluster.peers(), node.excess_bytes());
     match peers.is_some_and(|it| !it.snapshots.incoming.is_empty()) {
         true => excess.min(excess_of_keys(node)),
         false => excess,
@@ -148,9 +150,9 @@ fn ranking_by(node: &Node, policy: Eviction) -> Ranking<'_> {
     Ranking {
         keyspace: &node.engine.keyspace,
         policy,
-        tracking: node.tracking(),
+        tracking: node.config.tracking(),
         loaded: &node.evictions.loaded,
-        counts_cold: node.cold_bytes_max() > 0 && node.engine.can_spill(),
+        counts_cold: node.config.cold_bytes_max() > 0 && node.engine.can_spill(),
         at_ms: node.engine.at_ms(),
     }
 }
@@ -162,7 +164,7 @@ pub fn can_remove(node: &Node, shard: u16) -> bool {
 
 /// Whether this node may log evictions now.
 pub(super) fn may_evict(node: &Node) -> bool {
-    !node.is_loading()
+    !node.engine.is_loading()
         && node.waiting.pause.is_none()
         && node.lifecycle.stopping.accepts_writes()
         && !node.engine.log.rejects_deletes()
@@ -174,7 +176,7 @@ fn evict_excess(node: &mut Node) -> bool {
     let is_silent = |shard| queues.get(&shard).is_some_and(Queue::is_silent);
     // A leader ignores the requests of a new replica, which may still be cancelled.
     let is_voter = |shard: u16| {
-        node.place().is_none_or(|(map, own)| {
+        node.cluster.place().is_none_or(|(map, own)| {
             shard < map.shards && map.voters(shard).iter().any(|it| it.node() == own)
         })
     };
@@ -184,7 +186,7 @@ fn evict_excess(node: &mut Node) -> bool {
         .collect();
     node.memory.is_exhausted = shards.is_empty() && node.exceeds_maxmemory();
     // Only in a cluster can a leader be asked to evict.
-    shards.retain(|&shard| can_remove(node, shard) || node.peers.is_some());
+    shards.retain(|&shard| can_remove(node, shard) || node.cluster.is_some());
     // Keys from the end of a loaded log seem as old as their last write until they have their saved usage.
     let tails = &node.evictions.usage_file.tails;
     shards.retain(|&shard| tails.iter().all(|it| it.shard != shard));
@@ -242,7 +244,7 @@ fn awaits_usage(node: &Node, shards: &[u16]) -> bool {
 fn lags(node: &Node) -> bool {
     let evictions = &node.evictions;
     let has_started_lately =
-        (node.peers.as_ref()).is_some_and(|it| it.ticks < Queue::LAG_TICKS_MAX);
+        (node.cluster.peers()).is_some_and(|it| it.ticks < Queue::LAG_TICKS_MAX);
     has_started_lately && !evictions.usage_file.tails.is_empty()
         || evictions.queues.values().any(Queue::lags)
 }
@@ -280,7 +282,7 @@ fn history(node: &mut Node, number: u16) -> &mut History {
 
 /// Evicts a key of a shard that this node leads.
 fn remove(node: &mut Node, shard: u16, victim: &Victim) {
-    if node.peers.is_some() {
+    if node.cluster.is_some() {
         let last_index = node.engine.keyspace.shard(shard).last_index();
         history(node, shard).add(last_index, victim.bytes);
     }
@@ -340,7 +342,8 @@ pub fn serve(node: &mut Node, from: NodeId, shard: u16, request: Request) {
 pub fn send_departing(node: &mut Node, shard: u16, changes: &[u8]) {
     let layout = node.engine.keyspace.ledger(shard).latest().layout();
     let ranking = usage_ranking(node);
-    let (Some(layout), Some(ranking), Some((map, _))) = (layout, ranking, node.place()) else {
+    let (Some(layout), Some(ranking), Some((map, _))) = (layout, ranking, node.cluster.place())
+    else {
         return;
     };
     let mut by_shard = BTreeMap::<u16, Vec<Usage>>::new();

@@ -5,12 +5,12 @@ use crate::topology::map::{NodeId, ReplicaId};
 
 /// The ticks since this node has started.
 pub(super) fn ticks(node: &Node) -> u64 {
-    node.peers.as_ref().map_or(0, |peers| peers.ticks)
+    node.cluster.peers().map_or(0, |peers| peers.ticks)
 }
 
 /// The node of a replica, if it is another one that can be sent messages now.
 pub(super) fn receiver(node: &Node, replica: u64) -> Option<NodeId> {
-    let (peers, to) = (node.peers.as_ref()?, ReplicaId(replica).node());
+    let (peers, to) = (node.cluster.peers()?, ReplicaId(replica).node());
     let link = peers.links.to(to).filter(|_| to != peers.own.node)?;
     link.is_ready().then_some(to)
 }
@@ -27,6 +27,7 @@ pub(super) fn holds(node: &Node, shard: u16) -> bool {
 
 /// Whether the map gives a node a vote in a shard.
 pub(super) fn is_voter(node: &Node, other: NodeId, shard: u16) -> bool {
-    node.place()
+    node.cluster
+        .place()
         .is_some_and(|(map, _)| map.voters(shard).iter().any(|it| it.node() == other))
 }

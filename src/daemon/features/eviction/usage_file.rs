@@ -72,7 +72,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
 
 /// Gives up the pass, and removes the file if the policy no longer needs it.
 fn end(cx: &mut Cx<'_, Node>) {
-    let is_obsolete = cx.app.needed_tracking().is_none();
+    let is_obsolete = cx.app.config.needed_tracking().is_none();
     let state = &mut cx.app.evictions.usage_file;
     state.pass = None;
     if is_obsolete
@@ -94,7 +94,7 @@ pub fn restore_tails(node: &mut Node) {
     if node.evictions.usage_file.tails.is_empty() {
         return;
     }
-    let (tracking, at_ms) = (node.tracking(), node.engine.at_ms());
+    let (tracking, at_ms) = (node.config.tracking(), node.engine.at_ms());
     let keyspace = &mut node.engine.keyspace;
     node.evictions.usage_file.tails.retain(|tail| {
         if tail.shard >= keyspace.count() || keyspace.is_absent(tail.shard) {
@@ -126,8 +126,8 @@ pub fn save_before_stop(cx: &mut Cx<'_, Node>) -> bool {
 }
 
 fn is_needed(node: &Node) -> bool {
-    node.needed_tracking().is_some()
-        && !node.is_loading()
+    node.config.needed_tracking().is_some()
+        && !node.engine.is_loading()
         && node.engine.snapshots.files().is_some()
         && !node.engine.is_disk_failing()
 }
@@ -139,7 +139,7 @@ fn keys_of(node: &Node) -> usize {
 
 /// Begins a pass, unless the process cannot spare its memory.
 fn begin(node: &mut Node, now: Nanos) {
-    let (keys, tracking) = (keys_of(node), node.tracking());
+    let (keys, tracking) = (keys_of(node), node.config.tracking());
     let fits = UsageSummary::bytes_for(keys) <= node.memory.account.spare_bytes();
     let state = &mut node.evictions.usage_file;
     (state.began, state.has_old_key) = (Some(now), false);
@@ -160,7 +160,7 @@ fn advance(cx: &mut Cx<'_, Node>, keys: usize) {
     let Some(mut pass) = node.evictions.usage_file.pass.take() else {
         return;
     };
-    if node.needed_tracking() != Some(pass.summary.tracking) {
+    if node.config.needed_tracking() != Some(pass.summary.tracking) {
         return;
     }
     if !summarize(node, &mut pass, keys) {

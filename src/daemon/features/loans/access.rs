@@ -34,7 +34,7 @@ pub(crate) fn check(
             false => Ok(()),
         };
     }
-    if !node.owners().of_command(spec, args).is_within(shard) {
+    if !node.engine.owners().of_command(spec, args).is_within(shard) {
         Err(node
             .has_loans()
             .then(|| Obstacle::Foreign(Claim::of_command(spec, args))))

@@ -66,7 +66,7 @@ pub(crate) fn follow(
 
 /// Whether a loan may fail for want of space in two logs, or of memory on the leader of `main`.
 fn has_shortage(node: &Node) -> bool {
-    (node.peers.as_ref()).is_some_and(|it| it.conditions.has_shortage())
+    (node.cluster.peers()).is_some_and(|it| it.conditions.has_shortage())
         || admit::write_error(node, MAIN, Space::Memory, Lack::default()).is_some()
 }
 
@@ -94,7 +94,7 @@ pub(crate) fn takes_read(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> bool
 pub(crate) fn is_repeated_in_main(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>) -> bool {
     ctx.request.id.is_some_and(RequestId::is_of_balancer)
         && ctx.request.ticket.is_none()
-        && ctx.node.owners().layout().is_some()
+        && ctx.node.engine.owners().layout().is_some()
         && !unit.spec.is(flag::BLOCKING)
         && ![CommandId::Migrate, CommandId::Watch].contains(&unit.spec.id)
         && unit.watched().is_none()
@@ -121,7 +121,12 @@ fn is_cheap(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, key: &[u8]) -> bool 
     let reply_bytes =
         (ctx.client().pending.forwarded_reply_bytes).filter(|_| !unit.needs.may_write);
     // A forced copy lets only the commands in its source wait.
-    let copying = ctx.node.owners().layout().and_then(|it| it.copying());
+    let copying = ctx
+        .node
+        .engine
+        .owners()
+        .layout()
+        .and_then(|it| it.copying());
     is_plain
         && copying.is_none_or(|it| !it.bundle.contains(key))
         && bytes.max(reply_bytes.unwrap_or(0)) <= KEY_BYTES_MAX
@@ -160,8 +165,11 @@ fn send_to_main(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, detours: u8) -> 
     let spread = pending::spread(ctx);
     spread.add(Reach::One(MAIN), Some(Rank::of(unit.spec)));
     (spread.has_crossing, spread.detours) = (true, detours);
-    let (owners, client, mut crossing) =
-        (ctx.node.owners().clone(), ctx.client(), Crossing::default());
+    let (owners, client, mut crossing) = (
+        ctx.node.engine.owners().clone(),
+        ctx.client(),
+        Crossing::default(),
+    );
     if unit.watched().is_some() {
         (crossing.watched.client, crossing.watched.keys) = (client.id, client.watched.keys.clone());
         client.pending.watching = owners.shards_of(&client.watched.keys).into_iter().collect();

@@ -32,14 +32,19 @@ pub(super) fn read(
     command: &Command<'_>,
 ) -> Result<Vec<u8>, Reason> {
     let (shards, topic) = (
-        ctx.node.owners().shards(),
-        Topic::Keys(ctx.node.owners().steps()),
+        ctx.node.engine.owners().shards(),
+        Topic::Keys(ctx.node.engine.owners().steps()),
     );
     if ctx.node.moves.has_next_step() && poll::find(ctx, &topic).is_none() {
         return Err(Reason::Step);
     }
     let token = poll::complete(ctx, topic, || questions(args, command, shards))?;
-    let parts = ctx.node.poll(token).expect("the poll is complete").values();
+    let parts = ctx
+        .node
+        .cluster
+        .poll(token)
+        .expect("the poll is complete")
+        .values();
     Ok(reply::encoded(ctx.reply.format(), |reply| match parts {
         Ok(parts) => combine(ctx.node, command, parts, reply),
         Err((_, text)) => reply.error_bytes(&text),

@@ -137,9 +137,11 @@ fn step(
 
 /// Sends a unit to `main` if its last run has referred it.
 fn refer(node: &mut Node, net: &Net<'_, Node>, request: &Request<'_>, progress: &mut Progress) {
-    let (Some(crossing), Some(token), Some(peers)) =
-        (progress.crossing.take(), progress.referral, &mut node.peers)
-    else {
+    let (Some(crossing), Some(token), Some(peers)) = (
+        progress.crossing.take(),
+        progress.referral,
+        node.cluster.peers_mut(),
+    ) else {
         return;
     };
     let head = request.head;
@@ -179,7 +181,9 @@ fn is_due(node: &Node, shard: u16, aside: &Aside) -> bool {
                 referral.is_none_or(|it| it.response.is_some())
                     && id.is_none_or(|id| keyspace.ledger(shard).holder_of(id).is_none())
             }
-            Some(Reason::Poll(token)) => node.poll(*token).is_none_or(Gathering::is_complete),
+            Some(Reason::Poll(token)) => {
+                node.cluster.poll(*token).is_none_or(Gathering::is_complete)
+            }
             Some(Reason::Step) => {
                 !node.moves.has_next_step() && !keyspace.ledger(shard).is_stepping()
             }

@@ -142,7 +142,7 @@ fn note_detour(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) {
     if let Some(progress) = ctx.progress.as_deref_mut() {
         progress.is_detour = (progress.crossing.as_ref())
             .is_none_or(|it| *it == Crossing::default())
-            && matches!(unit.reach(ctx.node.owners()), Reach::One(shard) if shard != MAIN);
+            && matches!(unit.reach(ctx.node.engine.owners()), Reach::One(shard) if shard != MAIN);
         // A script may write to undeclared keys of `main`.
         ctx.request.lack.is_decisive = progress.is_detour && !unit.has_script();
     }
@@ -222,7 +222,7 @@ fn demands(
     unit: &Unit<'_>,
     crossing: &Crossing,
 ) -> BTreeMap<u16, Demand> {
-    let (owners, mut claim) = (ctx.node.owners(), unit.claim(Claim::of_command));
+    let (owners, mut claim) = (ctx.node.engine.owners(), unit.claim(Claim::of_command));
     claim.add(&crossing.claim);
     claim
         .keys
@@ -353,7 +353,7 @@ fn request_missed(
     let bytes_max = loan::bytes_max(ctx.progress.as_ref().is_some_and(|it| it.is_detour));
     let has_diverged = missed.remote.has_diverged;
     let has_changed = missed.unused.is_some() || has_diverged;
-    let claims = ctx.node.owners().lenders(missed.claim);
+    let claims = ctx.node.engine.owners().lenders(missed.claim);
     let (queries, base) = (
         missed.remote.into_queries(runs, bytes_max),
         base_demand(ctx, unit),

@@ -42,7 +42,7 @@ pub(crate) fn tick(node: &mut Node, now: Nanos) {
     let mut named = repeated(awaited.filter(|key| node.engine.keyspace.is_locked(key)));
     named.extend(repeated(node.loans.borrower.keys()));
     named.extend(large.into_iter().take(NAMED_MAX));
-    if let Some(peers) = node.peers.as_mut().filter(|_| !named.is_empty()) {
+    if let Some(peers) = node.cluster.peers_mut().filter(|_| !named.is_empty()) {
         let bytes = named.encode();
         peers.send_to_all(frames::command(&[b"CONTENDED", &bytes]).args());
         receive(node, now, &bytes);

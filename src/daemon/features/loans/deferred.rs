@@ -61,6 +61,7 @@ pub(crate) fn order(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) 
     let is_open = is_open
         || ctx
             .node
+            .engine
             .owners()
             .layout()
             .is_some_and(|it| unit.has_split_tag(it));
@@ -80,11 +81,12 @@ pub(crate) fn order(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) 
         || ctx.request.id.is_some()
             && ctx
                 .node
+                .engine
                 .owners()
                 .layout()
                 .is_some_and(|it| it.is_recent(ctx.node.engine.at_ms()));
     let is_numbered_wait = ctx.request.id.is_some() && unit.timeout_ms().is_some();
-    let (steps, spread) = (ctx.node.owners().steps(), spread(ctx));
+    let (steps, spread) = (ctx.node.engine.owners().steps(), spread(ctx));
     spread.add(Reach::One(shard), is_kept.then_some(rank));
     spread.is_strict |= is_open || precedes_main;
     if spread.may_collide() || spread.steps != steps {
@@ -110,7 +112,7 @@ fn defer(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, rank: Rank)
 
 /// Whether a client's command may start that runs in parts.
 pub(crate) fn may_split(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec) -> bool {
-    let steps = ctx.node.owners().steps();
+    let steps = ctx.node.engine.owners().steps();
     let (has_deferred, spread) = (ctx.node.loans.deferred.contains_key(&ctx.conn), spread(ctx));
     spread.add(Reach::Several, spec.is(flag::WRITE).then_some(Rank::Plain));
     let is_ordered = has_deferred || spread.has_crossing || spread.has_atomic_reads;
@@ -175,7 +177,7 @@ fn release_late(cx: &mut Cx<'_, Node>) {
     });
     for (mut request, is_recalled) in late {
         if is_recalled {
-            recall::reroute(cx.app.owners(), &mut request);
+            recall::reroute(cx.app.engine.owners(), &mut request);
         }
         send(cx, request);
     }
@@ -206,11 +208,11 @@ fn release_client(cx: &mut Cx<'_, Node>, conn: ConnId, refused: &mut Vec<Forward
         refused.extend(numbered.map(|(request, _)| request));
     }
     deferred.shards.clear();
-    let mut spread = Spread::new(cx.app.owners());
+    let mut spread = Spread::new(cx.app.engine.owners());
     let is_recalled = is_recalled(cx.app, conn);
     for (mut request, rank) in requests {
         if is_recalled && !spread.may_collide() {
-            spread.is_strict |= !recall::reroute(cx.app.owners(), &mut request);
+            spread.is_strict |= !recall::reroute(cx.app.engine.owners(), &mut request);
         }
         let shard = request.shard;
         spread.add(Reach::One(shard), Some(rank));

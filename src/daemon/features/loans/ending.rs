@@ -7,6 +7,7 @@ use super::state::Progress;
 use crate::command::loan::{Claim, Extent};
 use crate::loan::message::Demand;
 use crate::node::Node;
+use crate::node::peers::Cluster;
 use crate::node::peers::forwarded::ParkedCommand;
 use crate::node::peers::frames::Response;
 use crate::node::peers::gathering::Gathering;
@@ -26,13 +27,13 @@ impl Node {
             .iter()
             .chain(progress.searching.polls.values())
         {
-            self.end_poll(token);
+            self.cluster.end_poll(token);
         }
     }
 
     /// Lets the borrower lock all lenders, without reading their keys. Returns the number of that unit.
     pub fn lock_lenders(&mut self) -> u64 {
-        let claims = self.owners().lenders(Claim {
+        let claims = self.engine.owners().lenders(Claim {
             extent: Extent::Shard,
             ..Claim::default()
         });
@@ -54,14 +55,15 @@ impl Node {
         for (_, aside) in ended.collect::<Vec<_>>() {
             self.end_unit(&aside.progress);
             for token in aside.inquiries.into_values() {
-                self.end_poll(token);
+                self.cluster.end_poll(token);
             }
         }
     }
 
     /// RECALL: gives up the last waiting units of a client, as far as they have these ids. Its first one has begun.
     pub fn recall_units(&mut self, key: AsideKey, ids: &[u8]) {
-        let (Some(aside), Some(peers)) = (self.loans.aside.get_mut(&key), &mut self.peers) else {
+        let (Some(aside), Some(peers)) = (self.loans.aside.get_mut(&key), self.cluster.peers_mut())
+        else {
             return;
         };
         let ids: BTreeSet<u64> = (ids.as_chunks().0.iter().copied())
@@ -84,14 +86,16 @@ impl Node {
             }
         }
     }
+}
 
+impl Cluster {
     /// The poll with a token, unless it has ended.
     pub fn poll(&self, token: u64) -> Option<&Gathering> {
-        self.peers.as_ref()?.gatherings.get(token)
+        self.peers()?.gatherings.get(token)
     }
 
     /// Ends a poll.
     pub fn end_poll(&mut self, token: u64) -> Option<Gathering> {
-        self.peers.as_mut()?.gatherings.remove(token)
+        self.peers_mut()?.gatherings.remove(token)
     }
 }

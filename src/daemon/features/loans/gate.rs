@@ -52,8 +52,8 @@ pub fn is_free(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> bool {
     matches!(unit.work, Work::Command(_, Step::Data(_)))
         && !ctx.node.engine.keyspace.ledger(shard).has_locks()
         && (shard != MAIN || ctx.node.loans.borrower.pausing().is_none() && !crosses(ctx, unit))
-        && (ctx.node.owners().layout().is_none()
-            || unit.reach(ctx.node.owners()).is_within(shard)
+        && (ctx.node.engine.owners().layout().is_none()
+            || unit.reach(ctx.node.engine.owners()).is_within(shard)
                 && (shard == MAIN || !may_add_document(ctx, unit, shard))
                 && inquiry::doubted(ctx, unit, shard).is_none()
                 && ctx.progress.as_ref().is_none_or(|it| it.referral.is_none()))
@@ -151,7 +151,7 @@ fn decide(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, handle: Ha
         });
     }
     if locked.is_none()
-        && ctx.node.owners().layout().is_some()
+        && ctx.node.engine.owners().layout().is_some()
         && !needs_no_keys(ctx, unit, shard)
         && let Some(verdict) = among_moved(ctx, unit, shard, handle)
     {
@@ -184,24 +184,24 @@ fn pattern_of_all_shards<'u>(ctx: &Context<'_, '_, '_>, unit: &Unit<'u>) -> Opti
     let Work::Command(_, Step::Data(Ok(Command::Many(Many::Keys { pattern })))) = unit.work else {
         return None;
     };
-    let owners = ctx.node.owners();
+    let owners = ctx.node.engine.owners();
     let progress = ctx.progress.as_ref()?;
     // A sender that lacks the layout knows only `main`, and has not marked the command.
     let was_one_shard = owners.layout().is_some() && owners.first_shards() == 1;
     let is_whole = progress.crossing.is_some() || was_one_shard && !progress.is_part;
-    (is_whole && ctx.node.is_cluster_upgraded()).then_some(pattern)
+    (is_whole && ctx.node.cluster.is_cluster_upgraded()).then_some(pattern)
 }
 
 /// Whether a unit in `main` is known to need other shards. Otherwise a command on all keys is the part of `main`.
 fn crosses(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>) -> bool {
-    let reach = unit.reach(ctx.node.owners());
+    let reach = unit.reach(ctx.node.engine.owners());
     ctx.progress
         .as_ref()
         .is_some_and(|it| it.crossing.is_some())
         || match (reach, unit.work) {
             (_, Work::Watch(..)) => false,
             (Reach::All, Work::Command(..)) => {
-                unit.needs.may_write && ctx.node.owners().layout().is_some()
+                unit.needs.may_write && ctx.node.engine.owners().layout().is_some()
             }
             _ => !reach.is_within(MAIN),
         }
@@ -220,7 +220,11 @@ fn is_unexpected_read(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>) -> bool {
 
 /// Refers an unexpected read, unless it would only wait for the same timeout as the unit before it.
 fn refer_read(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Verdict {
-    let lenders = ctx.node.owners().lenders(unit.claim(Claim::of_command));
+    let lenders = ctx
+        .node
+        .engine
+        .owners()
+        .lenders(unit.claim(Claim::of_command));
     match borrow::follows_timeout(ctx, lenders.into_keys()) {
         true => Verdict::Fails(borrow::UNAVAILABLE),
         false => refer(ctx, unit, MAIN, Crossing::default()),
@@ -234,7 +238,7 @@ fn among_moved(
     shard: u16,
     handle: Handle,
 ) -> Option<Verdict> {
-    let (owners, progress) = (ctx.node.owners(), ctx.progress.as_ref());
+    let (owners, progress) = (ctx.node.engine.owners(), ctx.progress.as_ref());
     match (unit.reach(owners), unit.work) {
         (Reach::All, Work::Command(args, Step::Data(Ok(command))))
             if !unit.needs.may_write && !progress.is_some_and(|it| it.is_part) =>

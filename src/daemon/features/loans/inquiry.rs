@@ -96,7 +96,7 @@ pub(super) fn doubted(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) ->
 
 /// Gives this shard what others know of the present request. `None`: the unit goes on.
 pub(super) fn run(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> Option<Verdict> {
-    let layout = ctx.node.owners().layout()?;
+    let layout = ctx.node.engine.owners().layout()?;
     let id = doubted(ctx, unit, shard).filter(|&id| !once::is_decided(ctx.node, shard, id))?;
     let keys = unit.claim(Claim::of_command).keys;
     let mut asked = Asked::new(layout, &keys, shard, ctx.node.engine.at_ms());
@@ -127,7 +127,7 @@ pub fn ask_ahead(node: &mut Node, net: &mut Net<'_, Node>, aside: &mut Aside) {
     let Some(Reason::Poll(token)) = aside.progress.awaited else {
         return;
     };
-    let topic = node.poll(token).and_then(Gathering::topic);
+    let topic = node.cluster.poll(token).and_then(Gathering::topic);
     if !matches!(topic, Some(Topic::Request(..))) || !aside.inquiries.is_empty() {
         return;
     }
@@ -147,9 +147,13 @@ pub fn hand_over(node: &mut Node, aside: &mut Aside) {
     let Some(token) = id.and_then(|id| aside.inquiries.remove(&id)) else {
         return;
     };
-    let answers = node.poll(token).into_iter().flat_map(|it| &it.replies);
+    let answers = node
+        .cluster
+        .poll(token)
+        .into_iter()
+        .flat_map(|it| &it.replies);
     match answers.filter_map(|it| it.first()).any(|&it| it < NEW) {
-        true => drop(node.end_poll(token)),
+        true => drop(node.cluster.end_poll(token)),
         false => aside.progress.polls.push(token),
     }
 }
@@ -164,7 +168,7 @@ fn asked_about(node: &Node, request: &Request<'_>) -> Option<(RequestId, Asked)>
     })?;
     let args = messages::split_crossing(request.args).map_or(request.args, |(_, args)| args);
     let (declared, _) = declared::of_message(args, flags)?;
-    let layout = node.owners().layout()?;
+    let layout = node.engine.owners().layout()?;
     let asked = Asked::new(layout, &declared.keys, shard, node.engine.at_ms());
     (!asked.homes.is_empty()).then_some((id, asked))
 }
@@ -176,14 +180,19 @@ fn keep_answer(
     (shard, id): (u16, RequestId),
     token: u64,
 ) -> Option<Verdict> {
-    let answers = &ctx.node.poll(token).expect("the poll is complete").replies;
+    let answers = &ctx
+        .node
+        .cluster
+        .poll(token)
+        .expect("the poll is complete")
+        .replies;
     let is_complete = answers.iter().all(|it| it.first() >= Some(&NEW));
     let has_marks = !ctx.request.acks_on_leader;
     let known = match answers.iter().max()?.split_first() {
         Some((&REPLIED, reply)) => reply.to_vec(),
         Some((&FORGOTTEN, _)) => reply::encoded(ctx.reply.format(), |it| it.error(once::FORGOTTEN)),
         _ if !is_complete && (unit.needs.is_due || ctx.request.attempt == Attempt::Revoke) => {
-            ctx.node.end_poll(token);
+            ctx.node.cluster.end_poll(token);
             return Some(Verdict::Waits(Reason::Shards));
         }
         _ if !is_complete => {

@@ -168,7 +168,7 @@ fn lock(ctx: &mut Context<'_, '_, '_>) -> Result<(), Interruption> {
 
 /// Sends FIND to all shards. Returns the token of that poll.
 fn find(ctx: &mut Context<'_, '_, '_>, id: u64, pattern: &[u8]) -> u64 {
-    let shards = ctx.node.owners().shards();
+    let shards = ctx.node.engine.owners().shards();
     ask(ctx, (0..shards).map(|_| Message::Find(id, pattern)))
 }
 
@@ -186,7 +186,7 @@ fn fetch(ctx: &mut Context<'_, '_, '_>, id: u64, states: &[Value]) -> u64 {
 /// Sends one message to each shard, in a poll that lasts until the unit ends.
 fn ask<'m>(ctx: &mut Context<'_, '_, '_>, messages: impl Iterator<Item = Message<'m>>) -> u64 {
     let questions = (0..).zip(messages.map(|it| it.encode()));
-    let topic = Topic::Keys(ctx.node.owners().steps());
+    let topic = Topic::Keys(ctx.node.engine.owners().steps());
     let token = poll::begin(ctx.node, ctx.net, (topic, ctx.db), questions.collect());
     progress(ctx).polls.push(token);
     token
@@ -194,7 +194,7 @@ fn ask<'m>(ctx: &mut Context<'_, '_, '_>, messages: impl Iterator<Item = Message
 
 /// The replies of a poll, by shard.
 fn replies(ctx: &Context<'_, '_, '_>, token: u64) -> Result<Vec<Value>, Interruption> {
-    let poll = ctx.node.poll(token).filter(|it| it.is_complete());
+    let poll = ctx.node.cluster.poll(token).filter(|it| it.is_complete());
     let poll = poll.ok_or(Interruption::Waits(Reason::Poll(token)))?;
     poll.values().map_err(|(_, text)| Interruption::Fails(text))
 }

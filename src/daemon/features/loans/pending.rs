@@ -5,7 +5,10 @@ use crate::node::context::Context;
 
 /// The shards of the current client's pending units.
 pub(crate) fn spread<'c>(ctx: &'c mut Context<'_, '_, '_>) -> &'c mut Spread {
-    let (none, pending) = (Spread::new(ctx.node.owners()), &mut ctx.client().pending);
+    let (none, pending) = (
+        Spread::new(ctx.node.engine.owners()),
+        &mut ctx.client().pending,
+    );
     if pending.count == 0 {
         pending.spread = none;
     }

@@ -19,7 +19,7 @@ pub fn begin(
     (topic, db): (Topic, u8),
     questions: Vec<Question>,
 ) -> u64 {
-    let peers = node.peers.as_mut().expect("only a cluster has polls");
+    let peers = node.cluster.peers_mut().expect("only a cluster has polls");
     let token = peers
         .gatherings
         .begin(Purpose::Poll(topic), questions.len());
@@ -50,7 +50,7 @@ pub fn begin(
 /// The token of the present unit's poll about a topic.
 pub fn find(ctx: &Context<'_, '_, '_>, topic: &Topic) -> Option<u64> {
     let mut tokens = ctx.progress.iter().flat_map(|it| &it.polls).copied();
-    tokens.find(|&token| ctx.node.poll(token).and_then(Gathering::topic) == Some(topic))
+    tokens.find(|&token| ctx.node.cluster.poll(token).and_then(Gathering::topic) == Some(topic))
 }
 
 /// The token of the present unit's poll about a topic, once it has all replies. The first call begins it.
@@ -68,7 +68,12 @@ pub fn complete(
     );
     let token = known.unwrap_or_else(|| begin(ctx.node, ctx.net, (topic, ctx.db), questions()));
     progress.polls.extend(known.is_none().then_some(token));
-    match ctx.node.poll(token).is_some_and(Gathering::is_complete) {
+    match ctx
+        .node
+        .cluster
+        .poll(token)
+        .is_some_and(Gathering::is_complete)
+    {
         true => Ok(token),
         false => Err(Reason::Poll(token)),
     }

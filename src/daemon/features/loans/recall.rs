@@ -84,9 +84,9 @@ pub(crate) fn tick(node: &mut Node, now: Nanos) {
 
 /// By shard and client: the encoded ids of the requests to recall.
 fn misplaced(node: &Node, now: Nanos) -> BTreeMap<(u16, ConnId), Vec<u8>> {
-    let owners = node.owners();
+    let owners = node.engine.owners();
     let has_moved = (owners.layout()).is_some_and(|it| it.is_recent(node.engine.at_ms()));
-    let Some(peers) = node.peers.as_ref().filter(|_| has_moved) else {
+    let Some(peers) = node.cluster.peers().filter(|_| has_moved) else {
         return BTreeMap::new();
     };
     // A deferred unit waits for all others of its client, and these two may wait for it.
@@ -124,7 +124,7 @@ fn misplaced(node: &Node, now: Nanos) -> BTreeMap<(u16, ConnId), Vec<u8>> {
 
 /// The leader has given up the request with this id. Returns its shard.
 pub(crate) fn on_recalled(node: &mut Node, now: Nanos, id: u64) -> Option<u16> {
-    let (shard, request) = node.peers.as_mut()?.requests.on_reply(id)?;
+    let (shard, request) = node.cluster.peers_mut()?.requests.on_reply(id)?;
     if let Some(mut request) = request
         && let ReplyTo::Client(ticket) = request.reply_to
     {

@@ -172,7 +172,7 @@ fn answer(
     let bounds = Bounds {
         memory,
         account: &node.memory.account,
-        peers: node.peers.as_deref(),
+        peers: node.cluster.peers(),
         time,
         other_bytes,
         others_expire,

@@ -31,7 +31,7 @@ pub(super) fn awaited(
         searching
             .polls
             .values()
-            .for_each(|&it| drop(ctx.node.end_poll(it)));
+            .for_each(|&it| drop(ctx.node.cluster.end_poll(it)));
         *searching = Searching {
             attempt,
             at_ms: ctx.node.engine.at_ms(),
@@ -43,12 +43,16 @@ pub(super) fn awaited(
     match searching
         .polls
         .values()
-        .find(|&&it| !ctx.node.poll(it).is_some_and(is_answered))
+        .find(|&&it| !ctx.node.cluster.poll(it).is_some_and(is_answered))
     {
         None => Ok(None),
         Some(&token)
             if ctx.net.now() < searching.since + LOCKED_NANOS_MAX
-                && ctx.node.poll(token).is_some_and(Gathering::is_executed) =>
+                && ctx
+                    .node
+                    .cluster
+                    .poll(token)
+                    .is_some_and(Gathering::is_executed) =>
         {
             Ok(Some(token))
         }

@@ -86,7 +86,10 @@ fn open(node: &mut Node, progress: &mut Progress, requested: Requested) {
 /// Gives the keyspace the images for a unit, if the open loan has its keys.
 fn begin_borrowing(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Next> {
     let progress = ctx.progress.as_ref().filter(|it| it.unit.is_none())?;
-    let (open, owners) = (progress.sharing.as_ref()?.open.as_ref()?, ctx.node.owners());
+    let (open, owners) = (
+        progress.sharing.as_ref()?.open.as_ref()?,
+        ctx.node.engine.owners(),
+    );
     let mut declared = declared::of_unit(unit)?;
     if let Some(Crossing { claim, .. }) = &progress.crossing {
         declared.keys.extend(claim.keys.iter().cloned());

@@ -26,7 +26,7 @@ use crate::topology::map::{NodeId, ReplicaId};
 
 /// Sends a request to a node. It is lost if there is no link.
 fn send(node: &mut Node, to: NodeId, name: &[u8], value: &impl Encoded) {
-    if let Some(link) = node.peers.as_mut().and_then(|peers| peers.link_to(to)) {
+    if let Some(link) = node.cluster.peers_mut().and_then(|peers| peers.link_to(to)) {
         let args = frames::command(&[name, &value.encode()]);
         frames::put_request(&mut link.requests, Head::of_node(0), args.args());
     }
@@ -48,7 +48,7 @@ pub fn flush(node: &mut Node) {
 
 /// LEADER: notes the leader of a shard of which this node may have no replica.
 pub fn on_leader(node: &mut Node, bytes: &[u8]) {
-    if let (Ok((shard, leader)), Some(peers)) = (Encoded::decode(bytes), &mut node.peers) {
+    if let (Ok((shard, leader)), Some(peers)) = (Encoded::decode(bytes), node.cluster.peers_mut()) {
         peers.requests.set_hint(shard, leader);
     }
 }
@@ -69,8 +69,8 @@ pub fn receive(ctx: &mut Context<'_, '_, '_>, bytes: &[u8]) {
         (lender, MAIN)
     };
     if let Some(peers) = node
-        .peers
-        .as_mut()
+        .cluster
+        .peers_mut()
         .filter(|_| node.engine.keyspace.is_absent(from))
     {
         peers.requests.set_hint(from, sender);
@@ -148,8 +148,8 @@ pub fn advance(cx: &mut Cx<'_, Node>, handle: Handle) -> bool {
 
 fn advance_borrower(node: &mut Node) {
     let is_reachable = |leader: &NodeId| {
-        node.peers
-            .as_ref()
+        node.cluster
+            .peers()
             .is_some_and(|it| it.is_reachable(*leader))
     };
     let leader = |shard| forward::leader_of(node, shard).filter(is_reachable);
@@ -206,8 +206,8 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
             borrower.forget(replica);
         });
         if node
-            .peers
-            .as_ref()
+            .cluster
+            .peers()
             .is_some_and(|it| it.ticks.is_multiple_of(waiters::REPEAT_TICKS))
         {
             waiters::repeat(node);

@@ -22,7 +22,10 @@ const KEPT_TICKS: u32 = 15;
 
 /// In `main`: sends all blocked commands to their lenders.
 pub fn repeat(node: &mut Node) {
-    let (owners, waiters) = (node.owners(), node.waiting.blocked.queues.borrowing());
+    let (owners, waiters) = (
+        node.engine.owners(),
+        node.waiting.blocked.queues.borrowing(),
+    );
     let waiters: BTreeSet<(u16, RemoteWaiter)> =
         waiters.flat_map(|(_, it)| it.by_lender(owners)).collect();
     node.loans.outgoing.extend(

@@ -22,8 +22,10 @@ pub(super) const ACCEPTED: u8 = b'L';
 
 /// At the end of a turn: sends the layout on the links that lack it.
 pub fn flush(node: &mut Node) {
-    let (Some(layout), Some(peers)) = (node.engine.keyspace.owners().layout(), &mut node.peers)
-    else {
+    let (Some(layout), Some(peers)) = (
+        node.engine.keyspace.owners().layout(),
+        node.cluster.peers_mut(),
+    ) else {
         return;
     };
     let is_due = node.engine.keyspace.is_leader(MAIN)
@@ -62,8 +64,8 @@ pub fn receive(node: &mut Node, bytes: &[u8]) {
 #[inline]
 pub fn adopt(node: &mut Node) {
     if node.moves.announced.is_some()
-        && node.place().is_some()
-        && !node.is_loading()
+        && node.cluster.place().is_some()
+        && !node.engine.is_loading()
         && let Some(layout) = node.moves.announced.take()
     {
         node.engine.set_layout(layout);

@@ -42,7 +42,10 @@ pub fn is_move(command: CommandId) -> bool {
 
 /// The number of shards over which a cluster with one shard spreads its keys.
 fn default_shards(node: &Node) -> u16 {
-    let nodes = node.place().map_or(0, |(map, _)| map.active_nodes().len());
+    let nodes = node
+        .cluster
+        .place()
+        .map_or(0, |(map, _)| map.active_nodes().len());
     (nodes * SHARDS_PER_NODE).clamp(SHARDS_MIN, SHARDS_MAX.into()) as u16
 }
 
@@ -79,7 +82,7 @@ fn parse(node: &Node, command: CommandId, args: Args<'_>) -> Result<(Move, bool)
 pub fn request(ctx: &mut Context<'_, '_, '_>, command: CommandId, args: Args<'_>) -> Flow {
     if route::has_no_map(ctx.node) {
         return bootstrap::refuse(ctx);
-    } else if ctx.node.owners().shards() > SHARDS_MAX {
+    } else if ctx.node.engine.owners().shards() > SHARDS_MAX {
         return ctx.error("ERR keys cannot move in a cluster with more than 1024 shards");
     } else if command == ClusterPrefixes && args.len() > 3 {
         return ctx.error("ERR syntax error");
@@ -115,7 +118,7 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, command: CommandId, args: Args<'_>) 
         .layout()
         .cloned();
     let layout =
-        latest.unwrap_or_else(|| Arc::new(Layout::first(ctx.node.owners().first_shards())));
+        latest.unwrap_or_else(|| Arc::new(Layout::first(ctx.node.engine.owners().first_shards())));
     if command == ClusterCrossings {
         reports::crossings(ctx.node, &layout, &mut ctx.reply);
         return Some(Flow::Continue);

@@ -34,7 +34,7 @@ use crate::reactor::app::Cx;
 /// This node knows a later layout.
 pub fn on_layout(cx: &mut Cx<'_, Node>) {
     let node = &mut *cx.app;
-    if node.peers.is_some() {
+    if node.cluster.is_some() {
         node.listeners
             .watches
             .remove_moved(node.engine.keyspace.owners());

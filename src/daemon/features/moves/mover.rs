@@ -58,7 +58,7 @@ const GROWTH_MAX: u64 = 16;
 
 /// The layout, if this node leads `main` and has committed it. Ends the mover of an earlier term.
 pub(super) fn led_layout(node: &mut Node) -> Option<Arc<Layout>> {
-    node.owners().layout()?;
+    node.engine.owners().layout()?;
     let keyspace = &node.engine.keyspace;
     let term = keyspace.can_execute(MAIN).then(|| keyspace.term(MAIN));
     if node.moves.mover.term != term {
@@ -69,12 +69,13 @@ pub(super) fn led_layout(node: &mut Node) -> Option<Arc<Layout>> {
                 ..Mover::default()
             },
         );
-        old.weighing.and_then(|(token, _)| node.end_poll(token));
+        old.weighing
+            .and_then(|(token, _)| node.cluster.end_poll(token));
     }
     let keyspace = &node.engine.keyspace;
     let (latest, known) = (
         keyspace.ledger(MAIN).latest().layout()?,
-        node.owners().layout()?,
+        node.engine.owners().layout()?,
     );
     (can_write(node, MAIN) && latest.boundary.version == known.boundary.version)
         .then(|| Arc::clone(latest))
@@ -121,7 +122,12 @@ pub fn advance(node: &mut Node, net: &mut Net<'_, Node>) {
         return;
     };
     // A cut among the first shard alone has no lock.
-    let polls = || node.peers.iter().flat_map(|it| it.gatherings.iter());
+    let polls = || {
+        node.cluster
+            .peers()
+            .into_iter()
+            .flat_map(|it| it.gatherings.iter())
+    };
     if unit.is_none()
         && (loans.has_cut() || polls().any(|it| matches!(it.topic(), Some(Topic::Keys(_)))))
     {
@@ -227,7 +233,7 @@ fn is_due(node: &Node, layout: &Layout, now: Nanos) -> bool {
         && now >= rests_until
         && (layout.boundary.preparing > 0 || now >= last.0 + paced(node, last.1))
         && node.waiting.pause.is_none()
-        && node.place().is_some_and(|(map, _)| {
+        && node.cluster.place().is_some_and(|(map, _)| {
             map.growth.is_some() && map.used_shards() == layout.to.slots.shards
         })
 }

@@ -210,6 +210,7 @@ fn size_of_prefix(shards: &[Census], prefix: &[u8]) -> (u64, u64) {
 /// The lowest limit on memory that a member has reported; 0 if none has.
 fn lowest_memory_limit(node: &Node) -> u64 {
     let members = node
+        .cluster
         .place()
         .into_iter()
         .flat_map(|(map, _)| map.nodes.keys());

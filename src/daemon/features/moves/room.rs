@@ -35,7 +35,7 @@ fn excess(state: &str, gain: i64) -> Option<u64> {
 /// # Errors
 /// A node lacks the memory or the disk space.
 pub(super) fn take(node: &mut Node, gains: &[i64]) -> Result<(), String> {
-    let (Some((map, _)), Some(peers)) = (node.place(), &node.peers) else {
+    let (Some((map, _)), Some(peers)) = (node.cluster.place(), node.cluster.peers()) else {
         return Ok(());
     };
     let mut by_node = BTreeMap::<NodeId, i64>::new();
@@ -80,7 +80,7 @@ pub(super) fn take(node: &mut Node, gains: &[i64]) -> Result<(), String> {
 /// # Errors
 /// A node lacks the memory.
 pub(super) fn check_copy(node: &Node, (shard, bytes): (u16, u64)) -> Result<(), String> {
-    let Some((map, _)) = node.place() else {
+    let Some((map, _)) = node.cluster.place() else {
         return Ok(());
     };
     let lacks = |&id: &NodeId| excess(&node.state_of(id), bytes.cast_signed()).is_some();
@@ -103,7 +103,7 @@ pub(super) fn check(
     shards: &[Census],
     goal: &Ranges,
 ) -> Result<(), String> {
-    let Some((map, _)) = node.place() else {
+    let Some((map, _)) = node.cluster.place() else {
         return Ok(());
     };
     let (after, absences) = (sizes::predicted(shards, goal), absences::of(node, now, map));

@@ -65,13 +65,13 @@ fn collect(node: &Node, replies: &[Vec<u8>], count: u16) -> Vec<Option<Census>> 
 
 /// The census of each shard for the present command, or what that has to wait for.
 pub(super) fn of_all(ctx: &mut Context<'_, '_, '_>) -> Result<Vec<Option<Census>>, Reason> {
-    let shards = ctx.node.owners().shards();
+    let shards = ctx.node.engine.owners().shards();
     if shards == 1 {
         return Ok(collect(ctx.node, &[], SAMPLED_KEYS));
     }
     let questions = || questions(shards, SAMPLED_KEYS);
     let token = poll::complete(ctx, Topic::Sizes(shards), questions)?;
-    let poll = ctx.node.poll(token).expect("the poll is complete");
+    let poll = ctx.node.cluster.poll(token).expect("the poll is complete");
     Ok(collect(ctx.node, &poll.replies, SAMPLED_KEYS))
 }
 
@@ -98,7 +98,7 @@ pub(super) fn weight(bytes: &[u64], used: u16) -> f64 {
 
 /// At each tick on the leader of `main`: lets the cluster map have the shards of the layout, and the weight.
 pub(super) fn weigh(node: &mut Node, net: &mut Net<'_, Node>, layout: &Layout) {
-    let (Some((map, _)), used) = (node.place(), layout.to.slots.shards) else {
+    let (Some((map, _)), used) = (node.cluster.place(), layout.to.slots.shards) else {
         return;
     };
     if layout.shards_in_step() == 1 && map.growth.is_none() {
@@ -128,8 +128,8 @@ pub(super) fn weigh(node: &mut Node, net: &mut Net<'_, Node>, layout: &Layout) {
         }
         return;
     };
-    let is_complete = node.poll(token).is_some_and(Gathering::is_complete);
-    let Some(poll) = is_complete.then(|| node.end_poll(token)).flatten() else {
+    let is_complete = node.cluster.poll(token).is_some_and(Gathering::is_complete);
+    let Some(poll) = is_complete.then(|| node.cluster.end_poll(token)).flatten() else {
         return;
     };
     node.moves.mover.weighing = None;

@@ -128,8 +128,8 @@ pub(super) fn open_listed(
 fn next_page(node: &Node, id: u64, cursor: &OpenCursor, permit: Permit) -> Option<Box<Query>> {
     let mut query = cursor.source.clone()?;
     // Each shard gets all keys.
-    let bytes_max =
-        PAGE_KEY_BYTES_MAX.min(jobs::spare_bytes(node) / usize::from(node.owners().shards()));
+    let bytes_max = PAGE_KEY_BYTES_MAX
+        .min(jobs::spare_bytes(node) / usize::from(node.engine.owners().shards()));
     (query.manner, query.cursor, query.permit) = (
         Manner::Page(cursor.rows.next_keys(bytes_max)),
         Some(id),

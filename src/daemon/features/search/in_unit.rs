@@ -133,6 +133,7 @@ fn poll(
     };
     node.searches.locked.polls.insert(name, token);
     if let Some(poll) = node
+        .cluster
         .poll(token)
         .filter(|it| it.is_complete() && it.is_executed())
     {
@@ -155,14 +156,14 @@ fn send(
     keys: &LockedKeys,
     question: &Question,
 ) -> Result<u64> {
-    let parties = node.owners().shards().into();
+    let parties = node.engine.owners().shards().into();
     let definition_bytes = keys.commands.iter().map(OwnedArgs::bytes).sum::<usize>();
     parts::check_length(node, definition_bytes + question.bytes(), parties)?;
     let question = Question {
         bytes_max: parts::answer_bytes_max(node, parties),
         ..question.clone()
     };
-    let lenders = node.owners().lenders(Claim {
+    let lenders = node.engine.owners().lenders(Claim {
         keys: keys.borrowed.clone(),
         extent: Extent::Shard,
     });

@@ -125,8 +125,11 @@ fn next_stage(cx: &mut Cx<'_, Node>, moment: &mut Moment) -> Result<Option<Stage
     let next = match &moment.stage {
         Stage::Open | Stage::Failed(_) => return Ok(None),
         Stage::Opening(token, asked) => {
-            let poll = node.poll(*token).is_some_and(Gathering::is_complete);
-            let Some(poll) = poll.then(|| node.end_poll(*token)).flatten() else {
+            let poll = node
+                .cluster
+                .poll(*token)
+                .is_some_and(Gathering::is_complete);
+            let Some(poll) = poll.then(|| node.cluster.end_poll(*token)).flatten() else {
                 return Ok(None);
             };
             return on_poll(cx, moment, &poll, &asked.clone()).map(Some);
@@ -295,7 +298,7 @@ fn on_poll(
 fn close(cx: &mut Cx<'_, Node>, moment: &mut Moment) {
     let mut keys = BTreeMap::<u16, Vec<Key>>::new();
     for key in std::mem::take(&mut moment.returned) {
-        let found = moment.found.get(&cx.app.owners().of_key(&key));
+        let found = moment.found.get(&cx.app.engine.owners().of_key(&key));
         if let Some(&(_, first)) = found {
             keys.entry(first).or_default().push(key);
         }
@@ -315,12 +318,12 @@ fn close(cx: &mut Cx<'_, Node>, moment: &mut Moment) {
 fn send_closings(cx: &mut Cx<'_, Node>) {
     let closings = std::mem::take(&mut cx.app.searches.closings);
     // Views also end with their links.
-    if cx.app.peers.is_none() {
+    if cx.app.cluster.is_none() {
         return;
     }
     for (db, all) in closings {
         let token = parts::send(cx.app, &mut cx.net, db, all.into_iter());
-        cx.app.end_poll(token);
+        cx.app.cluster.end_poll(token);
     }
 }
 

@@ -59,7 +59,7 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Flow> {
     };
     // The next leader continues a purge by the number of its request.
     let is_forwarded = (ctx.request.ticket).is_some_and(|it| it.origin == Origin::Peer);
-    if ctx.node.peers.is_some() && ctx.request.id.is_none() && !is_forwarded {
+    if ctx.node.cluster.is_some() && ctx.request.id.is_none() && !is_forwarded {
         return Some(Flow::Waits(Reason::Number));
     }
     if !ctx.can_stall() || ctx.progress.as_ref().is_some_and(|it| it.is_purged) {
@@ -144,7 +144,7 @@ fn ask_all(
     definition: &Definition,
 ) -> Option<Flow> {
     let name = &definition.name;
-    let (is_alone, mut is_done) = (ctx.node.peers.is_none(), true);
+    let (is_alone, mut is_done) = (ctx.node.cluster.is_none(), true);
     let own_shards = if is_alone {
         ctx.node.engine.keyspace.count()
     } else {
@@ -160,7 +160,7 @@ fn ask_all(
     if state.has_begun && !note(ctx, state, definition) && has_lenders {
         return Some(Flow::Waits(Reason::Purge));
     }
-    if !is_alone && ctx.node.owners().shards() > 1 && ctx.progress.is_some() {
+    if !is_alone && ctx.node.engine.owners().shards() > 1 && ctx.progress.is_some() {
         match ask_lenders(ctx, state, name) {
             Ok(are_done) => is_done &= are_done,
             Err(flow) => return Some(flow),
@@ -181,7 +181,7 @@ fn ask_lenders(
     if !admit::has_lease(ctx.node, ctx.net, MAIN) {
         return Ok(false);
     }
-    let shards = ctx.node.owners().shards();
+    let shards = ctx.node.engine.owners().shards();
     let questions = || {
         let all = (MAIN + 1..shards).zip(state.tokens.iter().copied().chain(std::iter::repeat(0)));
         all.map(|(shard, token)| (shard, Message::Purge(token, name).encode()))
@@ -192,6 +192,7 @@ fn ask_lenders(
     progress.polls.retain(|&it| it != poll);
     let replies = ctx
         .node
+        .cluster
         .end_poll(poll)
         .into_iter()
         .flat_map(|it| it.replies);

@@ -119,7 +119,7 @@ fn advance_waiting(cx: &mut Cx<'_, Node>) {
         }
         match result.inspect_err(|error| jobs::fail(cx, &pending, error)) {
             Ok(Some(task)) => cx.app.searches.waiting.push_back((pending, task)),
-            _ => drop(poll.and_then(|it| cx.app.end_poll(it))),
+            _ => drop(poll.and_then(|it| cx.app.cluster.end_poll(it))),
         }
     }
 }
@@ -166,7 +166,7 @@ fn advance_task(
 
 /// Whether a query needs the views of other shards.
 fn is_across_shards(node: &mut Node, db: u8, query: &Query) -> bool {
-    let has_lenders = node.peers.is_some() && node.owners().shards() > 1;
+    let has_lenders = node.cluster.is_some() && node.engine.owners().shards() > 1;
     has_lenders
         && query.views.is_none()
         && (query.moment.is_some() || !vacancies::is_within_main(node, db, query.args.args().at(1)))
@@ -180,9 +180,9 @@ fn start(cx: &mut Cx<'_, Node>, pending: Pending, mut query: Query) -> Result<Op
         None => views::definition(cx.app, MAIN, (ticket.db, name))?,
     };
     access::check(cx.app, &cx.net, (ticket.conn, &query.permit), &definition)?;
-    let shards = match cx.app.peers {
+    let shards = match cx.app.cluster.peers() {
         Some(_) => MAIN..MAIN + 1,
-        None => 0..cx.app.owners().shards(),
+        None => 0..cx.app.engine.owners().shards(),
     };
     let subject = (ticket.db, name, query.readiness);
     let views = match query.views.clone() {

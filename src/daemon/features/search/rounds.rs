@@ -70,7 +70,7 @@ impl Polls {
 
 /// Whether a poll is complete, and a thread can combine its answers.
 fn can_combine(node: &Node, pending: &Pending, query: &Query, token: u64) -> bool {
-    node.poll(token).is_some_and(|poll| {
+    node.cluster.poll(token).is_some_and(|poll| {
         let answers = poll.replies.iter().chain(query.rounds.iter().flatten());
         let is_long = answers.map(Vec::len).sum::<usize>() > SHORT_ANSWERS_BYTES_MAX;
         poll.is_complete() && jobs::has_thread(node, pending, is_long)
@@ -170,7 +170,7 @@ fn combine(cx: &mut Cx<'_, Node>, pending: Pending, mut query: Query) {
     let poll = query
         .poll
         .take()
-        .and_then(|it| cx.app.end_poll(it))
+        .and_then(|it| cx.app.cluster.end_poll(it))
         .expect("the poll is complete");
     let moment = query.moment.as_ref().expect("the query has its views");
     let definition = Arc::clone(&moment.borrow().definition);

@@ -35,7 +35,7 @@ fn is_settled(layout: &Layout) -> bool {
 /// The epoch of the vacancies that hold with a layout of `main`. A move or a recovery begins another one.
 pub(super) fn epoch(node: &Node, layout: Option<&Layout>) -> Option<(u64, u64)> {
     let layout = layout.filter(|it| is_settled(it))?;
-    Some((node.peers.as_ref()?.cluster_id()?, layout.boundary.version))
+    Some((node.cluster.peers()?.cluster_id()?, layout.boundary.version))
 }
 
 /// The latest layout of `main`.
@@ -50,14 +50,17 @@ pub(super) fn shards_of(
     (layout, catalog): (Option<&Layout>, &Catalog),
     definition: &Definition,
 ) -> BTreeSet<u16> {
-    let owner = |key: &[u8]| layout.map_or_else(|| node.owners().of_key(key), |it| it.owner(key));
+    let owner =
+        |key: &[u8]| layout.map_or_else(|| node.engine.owners().of_key(key), |it| it.owner(key));
     let has_tags = (definition.prefixes.iter()).all(|it| slot::of_prefix(it).is_some());
     if has_tags && layout.is_none_or(is_settled) {
         return definition.prefixes.iter().map(|it| owner(it)).collect();
     }
     let vacancy = epoch(node, layout).and_then(|it| catalog.vacancy(&definition.name, it));
     let is_asked = |shard: &u16| vacancy.is_none_or(|it| !it.shards.contains(shard));
-    (0..node.owners().shards()).filter(is_asked).collect()
+    (0..node.engine.owners().shards())
+        .filter(is_asked)
+        .collect()
 }
 
 /// Whether the committed state of `main` has all documents of an index.
@@ -121,7 +124,7 @@ pub fn before_return(node: &mut Node, changes: &[u8]) {
             let store = node.engine.keyspace.shard_mut(MAIN).store_mut();
             for name in store.indexes_of(db, op.key) {
                 let catalog = node.engine.keyspace.shard(MAIN).store().catalog(db);
-                let lender = node.owners().of_key(op.key);
+                let lender = node.engine.owners().of_key(op.key);
                 // This node may not know the epoch of the record yet.
                 let vacancy = catalog
                     .last_vacancy(&name)

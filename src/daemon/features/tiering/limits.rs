@@ -1,6 +1,6 @@
 //! The limits of [tiering](super::spills).
 
-use crate::node::Node;
+use crate::node::{Config, Engine, Node};
 use crate::shard::Shard;
 use crate::testing::buggify::{self, Size};
 use crate::topology::map::META;
@@ -13,28 +13,10 @@ pub(super) const SPILL_DIVISOR: usize = 32;
 pub(super) const CACHE_DIVISOR: usize = 16;
 
 impl Node {
-    /// `tiering-size`.
-    #[inline]
-    pub fn cold_bytes_max(&self) -> usize {
-        self.config.options.memory.cold_bytes_max
-    }
-
-    /// Whether values are spilled when the memory is short.
-    #[inline]
-    pub fn has_tiering(&self) -> bool {
-        self.cold_bytes_max() > 0 || buggify::size(Size::HotBytes, 0) > 0
-    }
-
-    /// The memory of the keys that a load keeps to.
-    pub fn hot_bytes_max(&self) -> Option<usize> {
-        let bytes = buggify::size(Size::HotBytes, self.config.options.memory.bytes_max);
-        (bytes > 0).then_some(bytes)
-    }
-
     /// The bytes that spills can still take from the memory.
     #[inline]
     pub fn spill_room(&self) -> usize {
-        match self.cold_bytes_max() {
+        match self.config.cold_bytes_max() {
             0 => 0,
             bytes => self.engine.spill_room(bytes),
         }
@@ -63,21 +45,11 @@ impl Node {
         self.engine.log.is_full() || self.engine.lacks_spill_space() && self.needs_spills()
     }
 
-    /// An estimate of the memory that spilling all values would free. Keys that do not change give the same one.
-    pub fn spillable_bytes(&self) -> usize {
-        let stores = self
-            .engine
-            .keyspace
-            .replicas()
-            .filter(|it| it.number() != META);
-        stores.map(|it| it.store().spillable_bytes()).sum()
-    }
-
     /// The part of an excess over `maxmemory` that spills cannot take. The excess may be negative.
     ///
     /// A cache evicts keys before it reaches `tiering-size`. So the next spill has room, and no write waits for it.
     pub(crate) fn unspilled_bytes(&self, excess: isize) -> usize {
-        let (limit, size) = (&self.config.options.memory, self.cold_bytes_max());
+        let (limit, size) = (&self.config.options.memory, self.config.cold_bytes_max());
         if !self.engine.can_spill() {
             return excess.max(0).unsigned_abs();
         }
@@ -85,5 +57,33 @@ impl Node {
             size.min(limit.bytes_max / THRESHOLD_DIVISOR + limit.bytes_max / SPILL_DIVISOR)
         });
         (early.saturating_add_signed(excess)).saturating_sub(self.engine.spill_room(size))
+    }
+}
+
+impl Config {
+    /// `tiering-size`.
+    #[inline]
+    pub fn cold_bytes_max(&self) -> usize {
+        self.options.memory.cold_bytes_max
+    }
+
+    /// Whether values are spilled when the memory is short.
+    #[inline]
+    pub fn has_tiering(&self) -> bool {
+        self.cold_bytes_max() > 0 || buggify::size(Size::HotBytes, 0) > 0
+    }
+
+    /// The memory of the keys that a load keeps to.
+    pub fn hot_bytes_max(&self) -> Option<usize> {
+        let bytes = buggify::size(Size::HotBytes, self.options.memory.bytes_max);
+        (bytes > 0).then_some(bytes)
+    }
+}
+
+impl Engine {
+    /// An estimate of the memory that spilling all values would free. Keys that do not change give the same one.
+    pub fn spillable_bytes(&self) -> usize {
+        let stores = self.keyspace.replicas().filter(|it| it.number() != META);
+        stores.map(|it| it.store().spillable_bytes()).sum()
     }
 }

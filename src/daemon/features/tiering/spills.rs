@@ -17,12 +17,15 @@ use crate::reactor::timer::Nanos;
 /// follow in the next turn.
 #[inline]
 pub fn advance(node: &mut Node, now: Nanos) -> bool {
-    (node.has_tiering() || node.engine.has_value_files()) && advance_spills(node, now)
+    (node.config.has_tiering() || node.engine.has_value_files()) && advance_spills(node, now)
 }
 
 fn advance_spills(node: &mut Node, now: Nanos) -> bool {
     node.tiering.end_turn(now);
-    node.engine.hot_bytes_max = node.hot_bytes_max().filter(|_| node.has_tiering());
+    node.engine.hot_bytes_max = node
+        .config
+        .hot_bytes_max()
+        .filter(|_| node.config.has_tiering());
     // Writes are rejected until compaction has freed space. A reader may be slow, or wait for those writes itself.
     if node.is_disk_full() {
         node.engine.cancel_readers_in_the_way();
@@ -40,7 +43,7 @@ fn advance_spills(node: &mut Node, now: Nanos) -> bool {
         && (excess == 0
             || used < limit && node.spill_room() > 0 && !node.engine.lacks_spill_space());
     node.engine.set_caching(limit / CACHE_DIVISOR, may_load);
-    let room = (node.cold_bytes_max()).saturating_sub(node.engine.keyspace.cold().bytes);
+    let room = (node.config.cold_bytes_max()).saturating_sub(node.engine.keyspace.cold().bytes);
     node.engine.spill(match excess {
         0 => 0,
         _ => excess.max(limit / SPILL_DIVISOR).min(room),

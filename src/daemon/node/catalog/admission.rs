@@ -59,10 +59,14 @@ pub fn refusal(
         || spec.id == CommandId::Quit;
     let is_login = spec.id == CommandId::Auth || spec.id == CommandId::Hello && args.len() > 3;
     let is_overdue = validity.expired_ticks >= CUT_OFF_TICKS;
-    let may_run = match &node.peers {
+    let may_run = match node.cluster.peers() {
         _ if needs_no_user || node.waiting.script.is_some() => true,
-        Some(peers) if !node.is_loading() && (peers.map.is_none() || peers.own.is_removed) => true,
-        Some(peers) if !node.is_loading() => {
+        Some(peers)
+            if !node.engine.is_loading() && (peers.map.is_none() || peers.own.is_removed) =>
+        {
+            true
+        }
+        Some(peers) if !node.engine.is_loading() => {
             let is_cut_off = is_overdue || peers.membership.health.is_isolated;
             is_cut_off && validity.source.is_none() && is_local(client, spec)
         }
@@ -141,7 +145,7 @@ pub fn tick(node: &mut Node, net: &mut Net<'_, Node>) {
         return;
     }
     validity.expired_ticks += 1;
-    let is_excused = node.peers.as_ref().is_some_and(|it| !it.busy.is_empty());
+    let is_excused = node.cluster.peers().is_some_and(|it| !it.busy.is_empty());
     validity.waiting.retain(|&conn, ticks_left| {
         *ticks_left = ticks_left.saturating_sub(u64::from(!is_excused));
         // The timeout lasts as long as the client has unprocessed requests.

@@ -30,7 +30,7 @@ pub fn is_in_use(node: &Node) -> bool {
 
 /// The node has applied a map and its catalog.
 pub fn on_map(cx: &mut Cx<'_, Node>) {
-    let (state, Some(peers)) = (&mut cx.app.catalog, &cx.app.peers) else {
+    let (state, Some(peers)) = (&mut cx.app.catalog, cx.app.cluster.peers()) else {
         return;
     };
     let Some(map) = &peers.map else { return };
@@ -90,7 +90,7 @@ pub fn begin_turn(cx: &mut Cx<'_, Node>) {
 pub fn tick(cx: &mut Cx<'_, Node>) {
     admission::tick(cx.app, &mut cx.net);
     let state = &mut cx.app.catalog;
-    let (Some(member), Some(peers)) = (&mut state.member, &cx.app.peers) else {
+    let (Some(member), Some(peers)) = (&mut state.member, cx.app.cluster.peers()) else {
         return;
     };
     let is_due = peers.ticks.is_multiple_of(ROUND_TICKS) || cx.net.now() >= state.validity.until;
@@ -113,7 +113,7 @@ pub fn on_grant(node: &mut Node, from: Option<NodeId>, round: i64) {
 
 /// Sends `reply` to a client when the map of this node is confirmed. Leases must be [in use](is_in_use).
 pub fn confirm(node: &mut Node, client: Ticket, reply: Vec<u8>) {
-    let map = node.peers.as_ref().and_then(|peers| peers.map.as_ref());
+    let map = node.cluster.peers().and_then(|peers| peers.map.as_ref());
     let (member, map) = (node.catalog.member.as_mut().zip(map)).expect("leases are in use");
     member.is_outdated = true;
     member.unconfirmed.push(UnconfirmedChange {
@@ -127,7 +127,7 @@ pub fn confirm(node: &mut Node, client: Ticket, reply: Vec<u8>) {
 /// Computes when the lease ends, and retries the commands that have waited for it.
 pub fn update_validity(cx: &mut Cx<'_, Node>) {
     let (state, clocks) = (&mut cx.app.catalog, clocks(&cx.net));
-    let (Some(member), Some(peers)) = (&mut state.member, &cx.app.peers) else {
+    let (Some(member), Some(peers)) = (&mut state.member, cx.app.cluster.peers()) else {
         return;
     };
     member.lease.advance(clocks);

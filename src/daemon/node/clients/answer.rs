@@ -59,7 +59,7 @@ pub fn note_doubt(node: &mut Node, conn: ConnId) {
         return;
     };
     let fences = &mut node.waiting.fences;
-    match (client.connection.guard, &mut node.peers) {
+    match (client.connection.guard, node.cluster.peers_mut()) {
         (Some(_), _) => fences.doubts += 1,
         (None, None) => fences.batches_left = node.engine.batches.unfinished(),
         (None, Some(peers)) => {
@@ -73,7 +73,7 @@ pub fn note_doubt(node: &mut Node, conn: ConnId) {
 
 /// Adds a response to a forwarded command to those of this turn.
 pub fn respond(node: &mut Node, link: ConnId, id: u64, response: Response<'_>) {
-    if let Some(peers) = &mut node.peers {
+    if let Some(peers) = node.cluster.peers_mut() {
         peers.forwarded.respond(link, id, response);
     }
 }
@@ -86,7 +86,7 @@ pub fn respond_with(node: &mut Node, link: ConnId, id: u64, (outcome, reply): (O
 /// Rejects a forwarded command because another node leads its shard.
 pub fn reject_forwarded(node: &mut Node, link: ConnId, shard: u16, id: u64) {
     let leader = node.engine.keyspace.leader(shard).unwrap_or(0);
-    if let Some(peers) = &mut node.peers {
+    if let Some(peers) = node.cluster.peers_mut() {
         peers
             .forwarded
             .reject((link, shard), id, Response::NotLeader(leader));
@@ -95,7 +95,7 @@ pub fn reject_forwarded(node: &mut Node, link: ConnId, shard: u16, id: u64) {
 
 /// Returns a numbered command to its node: the next leader knows whether it was executed.
 pub fn reject_undecided(node: &mut Node, link: ConnId, shard: u16, id: u64) {
-    if let Some(peers) = &mut node.peers {
+    if let Some(peers) = node.cluster.peers_mut() {
         peers
             .forwarded
             .reject((link, shard), id, Response::Undecided);
@@ -228,7 +228,7 @@ fn end_blocked(
         .get(&ticket.conn)
         .filter(|it| it.ticket.number == ticket.number)?;
     let command = commands.remove(&ticket.conn)?;
-    if let Some(peers) = &mut node.peers {
+    if let Some(peers) = node.cluster.peers_mut() {
         peers
             .session
             .on_finished(ticket.shard, command.ticket.id, bytes);

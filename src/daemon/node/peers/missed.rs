@@ -9,6 +9,7 @@
 
 use crate::config::address::Address;
 use crate::node::Node;
+use crate::node::peers::Cluster;
 use crate::reactor::timer::Nanos;
 
 /// For how long after its start a member of one cluster can be found to be missed by another one. A member without
@@ -49,20 +50,22 @@ impl Node {
     pub fn missed_by(&self) -> Option<&Caller> {
         let caller = self.access.admission.caller.as_ref()?;
         // The node may still enter the cluster of the caller, and refuses commands until it has a map.
-        let is_waiting = self.peers.as_ref().is_some_and(|it| it.map.is_none());
-        (!is_waiting && self.is_foreign(caller.cluster)).then_some(caller)
+        let is_waiting = self.cluster.peers().is_some_and(|it| it.map.is_none());
+        (!is_waiting && self.cluster.is_foreign(caller.cluster)).then_some(caller)
     }
 
     /// Whether a call from this cluster is the first sign that this node has lost the data of one of its members.
     pub fn may_be_missed_by(&self, now: Nanos, cluster: u64) -> bool {
         let age = now.saturating_sub(self.lifecycle.started);
-        let is_established = self.place().is_some() && age > NEW_MEMBER_NANOS;
+        let is_established = self.cluster.place().is_some() && age > NEW_MEMBER_NANOS;
         self.access.admission.has_started_empty
             && !is_established
-            && self.is_foreign(cluster)
+            && self.cluster.is_foreign(cluster)
             && self.missed_by().is_none()
     }
+}
 
+impl Cluster {
     /// Whether a cluster is neither that of this node, nor one that a recovery has replaced by it.
     fn is_foreign(&self, cluster: u64) -> bool {
         self.place().is_none_or(|(map, _)| {

@@ -286,6 +286,36 @@ pub struct CommitNotices {
     pub listeners: Vec<ConnId>,
 }
 
+/// The cluster of a node. It is empty while the node is standalone.
+#[derive(Default)]
+pub struct Cluster(pub(crate) Option<Box<Peers>>);
+
+impl Cluster {
+    /// The other nodes, if this one belongs to a cluster or is about to.
+    #[inline]
+    pub fn peers(&self) -> Option<&Peers> {
+        self.0.as_deref()
+    }
+
+    /// As [`peers`](Self::peers), for a change.
+    #[inline]
+    pub fn peers_mut(&mut self) -> Option<&mut Peers> {
+        self.0.as_deref_mut()
+    }
+
+    /// Whether the node belongs to a cluster or is about to.
+    #[inline]
+    pub fn is_some(&self) -> bool {
+        self.0.is_some()
+    }
+
+    /// Whether the node is standalone.
+    #[inline]
+    pub fn is_none(&self) -> bool {
+        self.0.is_none()
+    }
+}
+
 /// The other nodes of the cluster, as this one knows them.
 pub struct Peers {
     /// This node.

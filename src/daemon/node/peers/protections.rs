@@ -60,7 +60,7 @@ impl Node {
     /// The first word of this node's handshakes.
     pub fn greeting(&self) -> String {
         // A damaged member has no map either, but is not new.
-        let peers = self.peers.as_ref();
+        let peers = self.cluster.peers();
         let is_new = peers.is_some_and(|it| it.map.is_none() && it.membership.repair.is_none());
         let is_missing = |it: &Protection| is_new && self.lacks(*it);
         let missing = Protection::ALL.into_iter().filter(is_missing);
@@ -72,7 +72,7 @@ impl Node {
     /// Why the node with this name, which lacks the `missing` protections, may not become a member. `None` if it may,
     /// or is one.
     pub fn refusal_of_weaker(&self, name: &str, missing: &[Protection]) -> Option<&'static str> {
-        let map = self.peers.as_ref().and_then(|peers| peers.map.as_ref());
+        let map = self.cluster.peers().and_then(|peers| peers.map.as_ref());
         let is_member = map.is_some_and(|map| map.node_by_name(name).is_some());
         let required = missing.iter().find(|it| !is_member && self.has(**it))?;
         Some(required.refusal())
@@ -83,7 +83,7 @@ impl Node {
         match protection {
             // A stored default user reaches new members with the catalog.
             Protection::Password => {
-                self.access.users.is_configured(DEFAULT) && self.restricts_clients()
+                self.access.users.is_configured(DEFAULT) && self.access.restricts_clients()
             }
             Protection::Encryption => options.encryption_keys.is_some(),
             Protection::ClientCertificates => {

@@ -157,7 +157,7 @@ pub fn disable(node: &mut Node, conn: ConnId) {
 
 /// A key of a shard that this node leads was changed.
 pub fn on_change(node: &mut Node, key: &[u8], writer: Writer) {
-    if let Some(peers) = &mut node.peers {
+    if let Some(peers) = node.cluster.peers_mut() {
         peers.broadcast.add_changed(key, writer);
     }
     invalidate(node, key, writer);
@@ -165,7 +165,7 @@ pub fn on_change(node: &mut Node, key: &[u8], writer: Writer) {
 
 /// All keys of a shard that this node leads may have changed.
 pub fn on_all_changed(node: &mut Node, writer: Writer) {
-    if let Some(peers) = &mut node.peers {
+    if let Some(peers) = node.cluster.peers_mut() {
         peers.broadcast.add_all_changed(writer);
     }
     invalidate_all_by(node, writer);

@@ -110,7 +110,7 @@ pub fn publish(ctx: &mut Context<'_, '_, '_>, notices: &[Notice]) {
         match notice {
             Notice::Published(command, args) => {
                 pubsub::publish_command(ctx, *command, args.args());
-                if let Some(peers) = &mut ctx.node.peers {
+                if let Some(peers) = ctx.node.cluster.peers_mut() {
                     peers.count_message(ctx.net.clock(), &ctx.node.lifecycle.run_id);
                     peers.send_to_all(args.args());
                 }
@@ -151,7 +151,7 @@ fn send_event(
     key: &DbKey,
     fields: Option<Args<'_>>,
 ) {
-    if let Some(peers) = &mut ctx.node.peers {
+    if let Some(peers) = ctx.node.cluster.peers_mut() {
         peers.send_key_event(event, key, fields);
     }
     if ctx.node.listeners.key_events.is_enabled() {

@@ -12,12 +12,10 @@ pub mod columns;
 
 use std::collections::VecDeque;
 
-use crate::engine::Engine;
 use crate::engine::readers::{Delivery, ReadError, ReaderId};
-use crate::node::Node;
-use crate::node::clients::held::Held;
 use crate::node::clients::message::{Message, TaskResult};
 use crate::node::context::{Context, Flow, LateReply};
+use crate::node::{Engine, Node};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
@@ -47,7 +45,7 @@ pub struct Scan {
 
 impl Scan {
     /// Begins to read ahead.
-    pub fn begin(engine: &mut Engine<Held>, reader: ReaderId) -> Scan {
+    pub fn begin(engine: &mut Engine, reader: ReaderId) -> Scan {
         engine.pull(reader, 0);
         Scan {
             reader,
@@ -58,7 +56,7 @@ impl Scan {
     }
 
     /// Replies if the SQL engine waits for a batch, and pulls the next slice.
-    fn advance(&mut self, engine: &mut Engine<Held>, net: &mut Net<'_, Node>, conn: ConnId) {
+    fn advance(&mut self, engine: &mut Engine, net: &mut Net<'_, Node>, conn: ConnId) {
         let has_reply = !self.batches.is_empty() || self.end.is_some();
         if self.is_awaited && has_reply {
             self.is_awaited = false;

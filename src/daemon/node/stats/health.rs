@@ -46,7 +46,7 @@ impl Node {
     /// The health of the cluster, as this node sees it.
     pub fn health(&self, now: Nanos) -> Health {
         let mut health = Health::default();
-        let (mut is_failing, mut outlook) = match self.peers.as_deref().zip(self.place()) {
+        let (mut is_failing, mut outlook) = match self.cluster.peers().zip(self.cluster.place()) {
             Some((peers, (map, _))) => {
                 health.examine_members(self, peers, map, now);
                 health.examine_replicas(self, map);
@@ -54,7 +54,7 @@ impl Node {
                 let outlook = health.examine_majorities(peers, map);
                 match peers.own.is_removed {
                     true => (true, "this node was removed from the cluster".to_owned()),
-                    false if !outlook.0 && self.is_cut_off() => {
+                    false if !outlook.0 && self.cluster.is_cut_off() => {
                         (true, "this node reaches no leader of a shard".to_owned())
                     }
                     false => outlook,
@@ -76,7 +76,7 @@ impl Node {
                 "{}; if it is another server, remove that member with CLUSTER FORGET or stop its cluster, and restart this node",
                 caller.remedy()
             );
-            let own = self.place().map_or(0, |(_, own)| own);
+            let own = self.cluster.place().map_or(0, |(_, own)| own);
             health.add((Danger, "replicas", own), caller.problem(), &fix);
             is_failing = true;
             "it refuses commands".clone_into(&mut outlook);
@@ -180,7 +180,7 @@ impl Health {
             true => "tiering-size",
             false => "maxmemory and the memory of the node",
         };
-        let reshard = (node.place()).and_then(|(map, _)| reshard_command(node, map, 1));
+        let reshard = (node.cluster.place()).and_then(|(map, _)| reshard_command(node, map, 1));
         let fix = format!(
             "delete keys, choose a maxmemory-policy that evicts, or raise {limit}; or add nodes and run {}",
             reshard.unwrap_or_else(|| node.command_line("spread"))
@@ -190,7 +190,7 @@ impl Health {
 
     /// The memory, the disk and the certificate of the node `id`, which has this state.
     fn examine_resources(&mut self, node: &Node, id: NodeId, state: &str) {
-        let name = node.describe(id);
+        let name = node.cluster.describe(id);
         let (number, has) = (
             |field| number_in(state, field),
             |field| text_in(state, field).is_some(),
@@ -231,7 +231,7 @@ impl Health {
             true => format!("{name} has a damaged value file in shard {shard}: {file}"),
             false => format!("{name} cannot read a value file of shard {shard}: {file}"),
         };
-        let fix = match node.place() {
+        let fix = match node.cluster.place() {
             _ if !damage.is_corruption => "check its disk; the node reads the file again by itself",
             Some((map, _)) if map.voters(damage.shard).len() >= REPLICAS_MIN => {
                 "it repairs itself when all members are up, and another replica is intact; check its disk"
@@ -282,7 +282,7 @@ impl Health {
                 .filter_map(move |(id, it)| Some((number_in(it, field)?, *id)))
         };
         if let Some((left, id)) = all("unscanned").max() {
-            let (name, percent) = (node.describe(id), 100_u64.saturating_sub(left));
+            let (name, percent) = (node.cluster.describe(id), 100_u64.saturating_sub(left));
             let text =
                 format!("an index is being built: {name} has scanned {percent} % of the keys");
             self.add(
@@ -291,7 +291,7 @@ impl Health {
                 "its queries wait until the leaders have finished",
             );
         } else if let Some((left, id)) = all("unlinked").max() {
-            let (name, percent) = (node.describe(id), 100_u64.saturating_sub(left));
+            let (name, percent) = (node.cluster.describe(id), 100_u64.saturating_sub(left));
             let text = format!(
                 "a vector graph is being built: {name} has added {percent} % of the vectors"
             );
@@ -304,7 +304,7 @@ impl Health {
         for (count, id) in all("left_out") {
             let text = format!(
                 "{} cannot index long documents, so the queries of their indexes fail: {count}{}",
-                node.describe(id),
+                node.cluster.describe(id),
                 node.describe_left_out(id),
             );
             let fix = format!(
@@ -327,7 +327,7 @@ impl Health {
     fn examine_backup(&mut self, node: &Node) {
         let max_s = node.config.values.number("backup-max-age");
         let text = match node.backup_age_s() {
-            _ if max_s == 0 || node.is_loading() => return,
+            _ if max_s == 0 || node.engine.is_loading() => return,
             Some(age_s) if age_s <= max_s => return,
             Some(age_s) => format!("the latest backup is {} old", duration(age_s)),
             None => "there is no backup yet".to_owned(),
@@ -424,7 +424,7 @@ impl Health {
     }
 
     fn add_unreachable(&mut self, node: &Node, map: &Map, id: NodeId, seconds: u64) {
-        let (peers, cli) = (node.peers.as_ref(), node.command_line("cli"));
+        let (peers, cli) = (node.cluster.peers(), node.command_line("cli"));
         let fix = match peers.map_or(0, |it| it.membership.health.shards_without_majority) {
             0 if map.nodes[&id].is_lost => {
                 format!("wait until a new member has replaced it: {cli} --cluster --wait 600")
@@ -561,7 +561,7 @@ impl Health {
 
 /// Number of the shards that own keys, or do so after the running move.
 fn shards_with_keys(node: &Node, map: &Map) -> usize {
-    let Some(layout) = node.owners().layout() else {
+    let Some(layout) = node.engine.owners().layout() else {
         return map.shards.into();
     };
     let spread = [&layout.from, &layout.to]

@@ -2,6 +2,7 @@
 //! grow with the number of indexes.
 
 use crate::node::Node;
+use crate::node::stats::metrics::Metrics;
 use crate::shard::Shard;
 use crate::store::indexing::report::IndexReport;
 use crate::topology::map::{NodeId, ReplicaId};
@@ -20,16 +21,11 @@ impl Node {
         }
     }
 
-    /// The totals of all replicas.
-    pub fn index_report(&self) -> IndexReport {
-        self.metrics.indexes.iter().copied().sum()
-    }
-
     /// A shard whose indexes this node is building, with progress, while its leader has them.
     pub fn shard_behind_in_indexes(&self) -> Option<u16> {
         let peers = self
-            .peers
-            .as_deref()
+            .cluster
+            .peers()
             .filter(|it| it.conditions.own.builds_index())?;
         let has_indexes = |leader: NodeId| {
             leader != peers.own.node
@@ -51,7 +47,7 @@ impl Node {
 
     /// The end of a sentence that names a key which an index leaves out, if `id` is this node.
     pub(super) fn describe_left_out(&self, id: NodeId) -> String {
-        let is_own = self.place().is_none_or(|it| it.1 == id);
+        let is_own = self.cluster.place().is_none_or(|it| it.1 == id);
         let mut replicas = self.engine.keyspace.replicas().filter(|_| is_own);
         let Some((index, key)) = replicas.find_map(|it| it.store().first_left_out()) else {
             return String::new();
@@ -69,11 +65,18 @@ impl Node {
         let reports = (0..keyspace.count()).zip(&self.metrics.indexes);
         let led = reports.filter(|it| keyspace.is_leader(it.0));
         let fields = [
-            ("unscanned", self.index_report().percent_left),
-            ("unlinked", self.index_report().percent_waiting),
-            ("left_out", self.index_report().left_out),
+            ("unscanned", self.metrics.index_report().percent_left),
+            ("unlinked", self.metrics.index_report().percent_waiting),
+            ("left_out", self.metrics.index_report().left_out),
             ("unindexed", led.map(|it| it.1.failures).sum()),
         ];
         fields.map(|(name, value)| (name, (value > 0).then_some(value.cast_signed())))
+    }
+}
+
+impl Metrics {
+    /// The totals of all replicas.
+    pub fn index_report(&self) -> IndexReport {
+        self.indexes.iter().copied().sum()
     }
 }

@@ -8,28 +8,13 @@ use std::collections::BTreeMap;
 
 use super::overview::number_in;
 use crate::compact::CollectMap;
-use crate::node::Node;
+use crate::node::{Engine, Node};
 use crate::topology::map::{META, NodeId, ReplicaId};
 
 impl Node {
-    /// The fields of the state with the keys of this node, and with the shards that it leads and their keys.
-    pub fn key_fields(&self) -> String {
-        let keyspace = &self.engine.keyspace;
-        let led = keyspace
-            .replicas()
-            .filter(|it| it.is_leader() && it.number() != META);
-        let (shards, keys) = led.fold((0, 0), |(shards, keys), it| {
-            (shards + 1, keys + it.store().len())
-        });
-        format!(
-            "keys={},led_shards={shards},led_keys={keys}",
-            keyspace.len()
-        )
-    }
-
     /// The node that leads a shard, according to the own replica or to the last node that has rejected a request.
     pub fn known_leader(&self, shard: u16) -> Option<NodeId> {
-        let peers = self.peers.as_ref()?;
+        let peers = self.cluster.peers()?;
         let leader = self
             .engine
             .keyspace
@@ -45,7 +30,7 @@ impl Node {
 
     /// The number of shards with keys that each member leads; empty for a standalone node.
     pub fn leaders(&self) -> BTreeMap<NodeId, u64> {
-        let Some((peers, (map, own))) = self.peers.as_deref().zip(self.place()) else {
+        let Some((peers, (map, own))) = self.cluster.peers().zip(self.cluster.place()) else {
             return BTreeMap::new();
         };
         let keyspace = &self.engine.keyspace;
@@ -63,5 +48,22 @@ impl Node {
             }
         }
         counts
+    }
+}
+
+impl Engine {
+    /// The fields of the state with the keys of this node, and with the shards that it leads and their keys.
+    pub fn key_fields(&self) -> String {
+        let keyspace = &self.keyspace;
+        let led = keyspace
+            .replicas()
+            .filter(|it| it.is_leader() && it.number() != META);
+        let (shards, keys) = led.fold((0, 0), |(shards, keys), it| {
+            (shards + 1, keys + it.store().len())
+        });
+        format!(
+            "keys={},led_shards={shards},led_keys={keys}",
+            keyspace.len()
+        )
     }
 }

@@ -7,7 +7,8 @@ use super::value_damage::ValueDamage;
 use crate::catalog::settings::ZONE;
 use crate::config::NODES_MAX;
 use crate::machine::usage;
-use crate::node::{Node, Stopping};
+use crate::node::peers::Cluster;
+use crate::node::{Config, Node, Stopping};
 use crate::release::{self, VERSION};
 use crate::tls::expiry;
 use crate::topology::map::{META, NodeId};
@@ -23,7 +24,7 @@ impl Node {
         if !self.moves.is_mover() {
             return None;
         }
-        let layout = self.owners().layout()?;
+        let layout = self.engine.owners().layout()?;
         Some(layout.to.stayed.len() as i64).filter(|&it| it > 0)
     }
 
@@ -65,7 +66,7 @@ impl Node {
             || engine.keyspace.is_full()
             || is_excessive && (!is_cache || is_stuck);
         let limit = limit.unwrap_or(hard_limit);
-        let (keys, log_size) = (self.key_fields(), options.snapshot_log_bytes);
+        let (keys, log_size) = (self.engine.key_fields(), options.snapshot_log_bytes);
         let mut state = format!(
             "{load},version={VERSION},commit={commit},used_memory={used},memory_limit={limit},{keys},log_size={log_size}"
         );
@@ -126,7 +127,7 @@ impl Node {
     fn store_fields(&self) -> impl Iterator<Item = (&'static str, Option<i64>)> {
         let damage = self.engine.value_damage().map(ValueDamage::fields);
         let tiering = [
-            ("tiering_size", self.cold_bytes_max()),
+            ("tiering_size", self.config.cold_bytes_max()),
             ("cold_bytes", self.engine.keyspace.cold().bytes),
             (
                 "spill_room",
@@ -139,7 +140,7 @@ impl Node {
 
     /// The [state](Self::state) of a member, as it has last sent it. A node without a cluster map has the id 0.
     pub fn state_of(&self, node: NodeId) -> String {
-        let Some(peers) = self.peers.as_ref().filter(|peers| peers.own.node != node) else {
+        let Some(peers) = self.cluster.peers().filter(|peers| peers.own.node != node) else {
             return self.state();
         };
         let member = peers.map.as_ref().and_then(|map| map.nodes.get(&node));
@@ -147,15 +148,39 @@ impl Node {
         state.cloned().unwrap_or_default()
     }
 
+    /// Why the node should get no requests; `None`: it should.
+    pub fn unready_reason(&self) -> Option<String> {
+        let health = self.cluster.peers().map(|peers| &peers.membership.health);
+        let has_map = self.cluster.peers().is_none_or(|peers| peers.map.is_some());
+        match () {
+            () if self.engine.is_loading() => Some("the data are being loaded".to_owned()),
+            () if self.lifecycle.stopping != Stopping::No => {
+                Some("the node is stopping".to_owned())
+            }
+            () if let Some(caller) = self.missed_by() => Some(caller.problem()),
+            () if !has_map => {
+                let reason = health
+                    .map(|health| health.waiting.as_str())
+                    .unwrap_or_default();
+                Some(format!("the node is waiting for its cluster: {reason}"))
+            }
+            () => Some(self.cluster.peers()?.readiness.unready?.to_string()),
+        }
+    }
+}
+
+impl Config {
     /// Its `availability-zone`, as far as it is announced.
     pub fn zone(&self) -> &str {
-        let zone = self.config.values.get(ZONE);
+        let zone = self.values.get(ZONE);
         &zone[..zone.floor_char_boundary(ZONE_BYTES_MAX)]
     }
+}
 
+impl Cluster {
     /// Another node has sent its state and its zone.
     pub fn on_state(&mut self, name: &str, state: &[u8], zone: &[u8]) {
-        if let Some(peers) = self.peers.as_mut().filter(|_| zone.len() <= ZONE_BYTES_MAX) {
+        if let Some(peers) = self.peers_mut().filter(|_| zone.len() <= ZONE_BYTES_MAX) {
             let zones = &mut peers.membership.zones;
             // Those of former members have gathered. The present ones are sent again.
             if zones.len() > 2 * NODES_MAX {
@@ -165,7 +190,7 @@ impl Node {
         }
         let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"=,._-".contains(byte);
         let is_valid = state.len() <= STATE_BYTES_MAX && state.iter().all(is_plain);
-        if let Some(peers) = self.peers.as_mut().filter(|_| is_valid) {
+        if let Some(peers) = self.peers_mut().filter(|_| is_valid) {
             let state = String::from_utf8_lossy(state).into_owned();
             let states = &mut peers.membership.health.states;
             let members = peers.map.iter().flat_map(|map| map.nodes.values());
@@ -177,28 +202,8 @@ impl Node {
 
     /// Whether the majorities of all shards are silent, or the leader of one for longer than an election takes.
     pub(super) fn is_cut_off(&self) -> bool {
-        let peers = self.peers.as_ref();
+        let peers = self.peers();
         peers.is_some_and(|it| it.membership.health.is_isolated || it.readiness.lacks_leader())
-    }
-
-    /// Why the node should get no requests; `None`: it should.
-    pub fn unready_reason(&self) -> Option<String> {
-        let health = self.peers.as_ref().map(|peers| &peers.membership.health);
-        let has_map = self.peers.as_ref().is_none_or(|peers| peers.map.is_some());
-        match () {
-            () if self.is_loading() => Some("the data are being loaded".to_owned()),
-            () if self.lifecycle.stopping != Stopping::No => {
-                Some("the node is stopping".to_owned())
-            }
-            () if let Some(caller) = self.missed_by() => Some(caller.problem()),
-            () if !has_map => {
-                let reason = health
-                    .map(|health| health.waiting.as_str())
-                    .unwrap_or_default();
-                Some(format!("the node is waiting for its cluster: {reason}"))
-            }
-            () => Some(self.peers.as_ref()?.readiness.unready?.to_string()),
-        }
     }
 }
 

@@ -7,7 +7,7 @@ use super::finding::{Finding, Level};
 use super::health::duration;
 use crate::catalog::standby::{self, LISTED_PREFIX, Phase, Record};
 use crate::node::Node;
-use crate::node::catalog::state::StandbyReport;
+use crate::node::catalog::state::{CatalogState, StandbyReport};
 use crate::reactor::timer::Nanos;
 
 const START: &str = "start the service marline-standby, or read why it fails in its output";
@@ -22,36 +22,21 @@ struct Site<'n> {
 }
 
 impl Node {
-    /// The settings have changed: expects reports on exactly the standbys that they list.
-    pub fn expect_standby_reports(&mut self, now: Nanos) {
-        let settings = &self.catalog.current.settings;
-        let reports = &mut self.catalog.standby_reports;
-        reports.retain(|name, _| settings.contains_key(name));
-        for name in settings.keys().filter(|it| it.starts_with(LISTED_PREFIX)) {
-            reports.entry(name.clone()).or_insert(StandbyReport {
-                received: now,
-                lag_s: None,
-            });
-        }
-    }
-
     /// The highest lag of this cluster as a standby and of its own standbys, in seconds.
     pub fn standby_lag_s(&self, now: Nanos) -> Option<u64> {
-        let own = self.as_standby().map(|it| it.lag_s(self.engine.unix_ms()));
-        self.sites(now).map(|it| it.lag_s).chain(own).max()
+        let own = self
+            .catalog
+            .as_standby()
+            .map(|it| it.lag_s(self.engine.unix_ms()));
+        self.catalog.sites(now).map(|it| it.lag_s).chain(own).max()
     }
 
     /// A finding for this cluster as a standby or as a fenced source, and one for each of its own standbys.
     pub(super) fn standby_findings(&self, now: Nanos) -> Vec<Finding> {
-        let own = self.as_standby().map(|it| self.examine_record(&it));
-        let sites = self.sites(now).map(|it| self.examine_site(&it));
-        let fence = self.fenced_by().map(|id| self.examine_fence(id));
+        let own = self.catalog.as_standby().map(|it| self.examine_record(&it));
+        let sites = self.catalog.sites(now).map(|it| self.examine_site(&it));
+        let fence = self.catalog.fenced_by().map(|id| self.examine_fence(id));
         own.into_iter().chain(fence).chain(sites).collect()
-    }
-
-    /// The id of the standby whose promotion has ended the writes to this cluster.
-    pub fn fenced_by(&self) -> Option<&str> {
-        standby::fenced_by(&self.catalog.current.settings)
     }
 
     fn examine_fence(&self, id: &str) -> Finding {
@@ -63,28 +48,6 @@ impl Node {
              without the writes that {id} has accepted: {command} --unfence"
         );
         finding(Level::Danger, text, &fix)
-    }
-
-    fn as_standby(&self) -> Option<Record> {
-        Record::of(&self.catalog.current.settings).filter(|it| it.phase != Phase::Promoted)
-    }
-
-    fn sites(&self, now: Nanos) -> impl Iterator<Item = Site<'_>> {
-        let reports = self.catalog.standby_reports.iter();
-        reports.filter_map(move |(name, report)| {
-            let age_s = now.saturating_sub(report.received) / 1_000_000_000;
-            let id = name.strip_prefix(LISTED_PREFIX)?;
-            // A standby that has taken over has no lag.
-            if self.fenced_by() == Some(id) {
-                return None;
-            }
-            Some(Site {
-                id,
-                lag_s: report.lag_s.unwrap_or(0).saturating_add(age_s),
-                has_report: report.lag_s.is_some(),
-                lag_s_max: self.catalog.current.settings.get(name)?.parse().ok()?,
-            })
-        })
     }
 
     fn examine_record(&self, record: &Record) -> Finding {
@@ -154,6 +117,48 @@ impl Node {
         let cli = self.command_line("cli");
         let fix = format!("{START}; if the standby was given up: {cli} repl standby forget {id}");
         finding(Level::Warning, text, &fix)
+    }
+}
+
+impl CatalogState {
+    /// The settings have changed: expects reports on exactly the standbys that they list.
+    pub fn expect_standby_reports(&mut self, now: Nanos) {
+        let settings = &self.current.settings;
+        let reports = &mut self.standby_reports;
+        reports.retain(|name, _| settings.contains_key(name));
+        for name in settings.keys().filter(|it| it.starts_with(LISTED_PREFIX)) {
+            reports.entry(name.clone()).or_insert(StandbyReport {
+                received: now,
+                lag_s: None,
+            });
+        }
+    }
+
+    /// The id of the standby whose promotion has ended the writes to this cluster.
+    pub fn fenced_by(&self) -> Option<&str> {
+        standby::fenced_by(&self.current.settings)
+    }
+
+    fn as_standby(&self) -> Option<Record> {
+        Record::of(&self.current.settings).filter(|it| it.phase != Phase::Promoted)
+    }
+
+    fn sites(&self, now: Nanos) -> impl Iterator<Item = Site<'_>> {
+        let reports = self.standby_reports.iter();
+        reports.filter_map(move |(name, report)| {
+            let age_s = now.saturating_sub(report.received) / 1_000_000_000;
+            let id = name.strip_prefix(LISTED_PREFIX)?;
+            // A standby that has taken over has no lag.
+            if self.fenced_by() == Some(id) {
+                return None;
+            }
+            Some(Site {
+                id,
+                lag_s: report.lag_s.unwrap_or(0).saturating_add(age_s),
+                has_report: report.lag_s.is_some(),
+                lag_s_max: self.current.settings.get(name)?.parse().ok()?,
+            })
+        })
     }
 }
 

@@ -2,6 +2,7 @@
 
 use crate::config::address::{Address, to_connect};
 use crate::config::shell;
+use crate::node::peers::Cluster;
 use crate::shard::Shard;
 use crate::shard::members::Members;
 use crate::shard::state::{AppliedState, Clocks};
@@ -31,21 +32,12 @@ pub struct ReplicaStatus<'n> {
 }
 
 impl Node {
-    /// The cluster map that this node has, and its own id there; 0 if it is not a member.
-    pub fn place(&self) -> Option<(&Map, NodeId)> {
-        let peers = self.peers.as_ref()?;
-        Some((peers.map.as_ref()?, peers.own.node))
-    }
-
-    /// A member in messages, with its address.
-    pub fn describe(&self, node: NodeId) -> String {
-        let peers = self.peers.as_ref();
-        peers.map_or_else(|| "the node".to_owned(), |it| it.describe(node))
-    }
-
     /// The beginning of a command line with which a tool connects to this node.
     pub fn command_line(&self, tool: &str) -> String {
-        let recorded = self.peers.as_ref().and_then(|it| it.own_recorded_address());
+        let recorded = self
+            .cluster
+            .peers()
+            .and_then(|it| it.own_recorded_address());
         let address = recorded.cloned().unwrap_or_else(|| {
             let local = Address::from(to_connect(self.lifecycle.listening));
             let hosts = self.lifecycle.certificate_hosts.as_ref();
@@ -65,7 +57,7 @@ impl Node {
             ("states of waits", self.waiting.requests.carried.len()),
             ("tasks", self.waiting.tasks.unanswered.len()),
         ];
-        if let Some(peers) = &self.peers {
+        if let Some(peers) = self.cluster.peers() {
             let ledgers = self
                 .engine
                 .keyspace
@@ -114,7 +106,7 @@ impl Node {
 
     /// The shard whose leadership this node transfers, and the replica that shall lead it.
     pub fn transferee(&self) -> Option<(u16, ReplicaId)> {
-        let transfer = self.peers.as_ref()?.transfers.current?;
+        let transfer = self.cluster.peers()?.transfers.current?;
         Some((transfer.shard, ReplicaId(transfer.to)))
     }
 
@@ -133,5 +125,19 @@ impl Node {
         let shard =
             replicas.find(|replica| replica.number() == shard && !replica.has_uncommitted())?;
         (!shard.is_loading()).then(|| shard.store().digest(shard.applied().at_ms))
+    }
+}
+
+impl Cluster {
+    /// The cluster map that this node has, and its own id there; 0 if it is not a member.
+    pub fn place(&self) -> Option<(&Map, NodeId)> {
+        let peers = self.peers()?;
+        Some((peers.map.as_ref()?, peers.own.node))
+    }
+
+    /// A member in messages, with its address.
+    pub fn describe(&self, node: NodeId) -> String {
+        let peers = self.peers();
+        peers.map_or_else(|| "the node".to_owned(), |it| it.describe(node))
     }
 }

@@ -162,13 +162,15 @@ pub fn pause(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         return ctx.error(NO_COMMAND);
     }
     ctx.node.waiting.pause_stamps.paused = ctx.node.next_pause_stamp(ctx.net);
-    (ctx.node).pause_clients(ctx.net, ms.saturating_mul(1_000_000), includes_reads);
+    (ctx.node)
+        .waiting
+        .pause_clients(ctx.net, ms.saturating_mul(1_000_000), includes_reads);
     pause::spread(ctx, CommandId::ClientPause)
 }
 
 /// CLIENT UNPAUSE.
 pub fn unpause(ctx: &mut Context<'_, '_, '_>, _: Args<'_>) -> Flow {
     ctx.node.waiting.pause_stamps.unpaused = ctx.node.next_pause_stamp(ctx.net);
-    ctx.node.end_pause(ctx.net);
+    ctx.node.waiting.end_pause(ctx.net);
     pause::spread(ctx, CommandId::ClientUnpause)
 }

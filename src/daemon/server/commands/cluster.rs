@@ -34,7 +34,7 @@ fn view_of(node: &Node, peers: &Peers, is_for_libraries: bool) -> View {
         true => masters::master(node, shard),
         false => masters::leader(node, shard),
     };
-    let owners = (map, node.owners(), &masters::slots(node));
+    let owners = (map, node.engine.owners(), &masters::slots(node));
     let mut view = View::new(owners, own.node, leader, |id| peers.is_reachable(id));
     let is_leaving = |id| map.nodes.get(&id).is_some_and(|it| it.is_draining);
     view.omit_followers(|id| is_for_libraries && is_leaving(id));
@@ -56,7 +56,7 @@ fn report(
     reply: &mut Reply<'_>,
     write: impl Fn(&View, &Peers, &mut Reply<'_>),
 ) {
-    match &it.node.peers {
+    match it.node.cluster.peers() {
         Some(peers) => {
             let view = view_of(it.node, peers, view::is_for_libraries(reply));
             write(&view, peers, reply);
@@ -68,7 +68,12 @@ fn report(
 /// CLUSTER INFO.
 pub fn info(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
     report(it, reply, |view, peers, reply| {
-        let pending = it.node.owners().layout().map_or(0, |it| it.moves.len());
+        let pending = it
+            .node
+            .engine
+            .owners()
+            .layout()
+            .map_or(0, |it| it.moves.len());
         reply.verbatim(&format!(
             "{}marline_moves_pending:{pending}\r\n",
             view.info(peers.requests.len())
@@ -121,7 +126,7 @@ pub fn slots(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
     match is_probe(it, is_rueidis) {
         true => reply.error(NO_CLUSTER),
         // A balancer asks four times a second, which must not count among the errors of the node.
-        false if is_watch && it.node.peers.is_none() => reply.array(0),
+        false if is_watch && it.node.cluster.is_none() => reply.array(0),
         false => report(it, reply, |view, _, reply| view.slots(reply)),
     }
 }
@@ -133,7 +138,7 @@ pub fn key_slot(_: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) {
 
 /// CLUSTER MAP: the cluster map as text.
 pub fn map(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
-    match &it.node.peers {
+    match it.node.cluster.peers() {
         Some(peers) => match &peers.map {
             Some(map) => {
                 // Without the hashes of passwords, and the code of functions.
@@ -160,7 +165,7 @@ pub fn id(it: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) {
         Some(id) if wants_details => reply.verbatim(&founding::details(it.node).text(id)),
         Some(id) => reply.bulk(id.to_string().as_bytes()),
         None if repair::pending(it.node).is_some() => reply.error(&repair::waiting_text(it.node)),
-        None if it.node.is_loading() => {
+        None if it.node.engine.is_loading() => {
             reply.error("LOADING Marline is loading the dataset in memory");
         }
         None => reply.error(&bootstrap::waiting_text(it.node)),
@@ -169,7 +174,7 @@ pub fn id(it: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) {
 
 /// CLUSTER MYID.
 pub fn my_id(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
-    match &it.node.peers {
+    match it.node.cluster.peers() {
         Some(peers) => reply.bulk(peers.own.name.as_bytes()),
         None => reply.error(NO_CLUSTER),
     }
@@ -177,7 +182,7 @@ pub fn my_id(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
 
 /// CLUSTER MEET ip port.
 pub fn meet(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
-    match ctx.node.peers {
+    match ctx.node.cluster.peers() {
         Some(_) => membership::meet(ctx, args),
         None => ctx.error(NO_CLUSTER),
     }
@@ -186,7 +191,7 @@ pub fn meet(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
 /// CLUSTER FORGET node.
 pub fn forget(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     let name = String::from_utf8_lossy(args.at(2)).into_owned();
-    match ctx.node.peers {
+    match ctx.node.cluster.peers() {
         Some(_) => membership::leave(ctx, table::spec(CommandId::ClusterForget), &name),
         None => ctx.error(NO_CLUSTER),
     }
@@ -194,7 +199,7 @@ pub fn forget(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
 
 /// CLUSTER LEAVE: this node leaves.
 pub fn leave(ctx: &mut Context<'_, '_, '_>, _: Args<'_>) -> Flow {
-    match &ctx.node.peers {
+    match ctx.node.cluster.peers() {
         Some(peers) => {
             let name = peers.own.name.clone();
             membership::leave(ctx, table::spec(CommandId::ClusterLeave), &name)
@@ -205,7 +210,7 @@ pub fn leave(ctx: &mut Context<'_, '_, '_>, _: Args<'_>) -> Flow {
 
 /// CLUSTER SPREAD, GATHER, RESHARD, RANGES, PREFIXES and CROSSINGS.
 pub fn on_moves(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
-    match resolve::command(args).filter(|_| ctx.node.peers.is_some()) {
+    match resolve::command(args).filter(|_| ctx.node.cluster.is_some()) {
         Some(spec) => moves::commands::request(ctx, spec.id, args),
         None => ctx.error(NO_CLUSTER),
     }

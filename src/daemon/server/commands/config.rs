@@ -94,7 +94,7 @@ pub fn set(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
 
 /// Why the number of replicas cannot be changed now.
 fn replicas_error(node: &Node) -> Option<&'static str> {
-    match node.place() {
+    match node.cluster.place() {
         None => Some("this node belongs to no cluster: add nodes with --join first"),
         Some(_) => None,
     }

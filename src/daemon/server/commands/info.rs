@@ -118,7 +118,7 @@ fn modules(_: &Observer<'_, '_>, out: &mut InfoWriter) {
 }
 
 fn search(it: &Observer<'_, '_>, out: &mut InfoWriter) {
-    let report = it.node.index_report();
+    let report = it.node.metrics.index_report();
     let searches = it.node.searches.counts();
     // Each shard has all definitions.
     let replicas = it.node.engine.keyspace.replicas();
@@ -162,7 +162,10 @@ fn server(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     out.add("run_id", &node.lifecycle.run_id);
     out.add("tcp_port", node.lifecycle.listening.port());
     out.add("marline_ready", u8::from(node.unready_reason().is_none()));
-    let own = node.place().and_then(|(map, own)| map.nodes.get(&own));
+    let own = node
+        .cluster
+        .place()
+        .and_then(|(map, own)| map.nodes.get(&own));
     let is_departing =
         node.lifecycle.stopping != Stopping::No || own.is_some_and(|it| it.is_draining);
     out.add("marline_departing", u8::from(is_departing));
@@ -349,7 +352,7 @@ fn replication(it: &Observer<'_, '_>, out: &mut InfoWriter) {
         out.add("master_link_status", "up");
     }
     out.add("connected_slaves", 0);
-    let peers = it.node.peers.as_ref();
+    let peers = it.node.cluster.peers();
     let state = match peers.is_some_and(|peers| peers.transfers.is_failing_over()) {
         true => "failover-in-progress",
         false => "no-failover",
@@ -380,7 +383,7 @@ fn replication(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     if let Some(record) = Record::of(&it.node.catalog.current.settings) {
         out.add("marline_standby_phase", record.phase.name());
     }
-    if let Some(id) = it.node.fenced_by() {
+    if let Some(id) = it.node.catalog.fenced_by() {
         out.add("marline_fenced_by_standby", id);
     }
     if let Some(lag_s) = it.node.standby_lag_s(it.net.now()) {
@@ -439,7 +442,7 @@ fn error_stats(it: &Observer<'_, '_>, out: &mut InfoWriter) {
 
 fn cluster(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     out.add("cluster_enabled", u8::from(it.node.is_clustered()));
-    if let Some(peers) = &it.node.peers {
+    if let Some(peers) = it.node.cluster.peers() {
         let differences = peers.clock_differences().into_iter();
         let all: Vec<String> = differences
             .map(|(node, ms)| format!("{node}={ms}"))
@@ -454,7 +457,11 @@ fn cluster(it: &Observer<'_, '_>, out: &mut InfoWriter) {
         out.add("marline_shards_without_majority", shards);
         out.add(
             "marline_moves_pending",
-            it.node.owners().layout().map_or(0, |it| it.moves.len()),
+            it.node
+                .engine
+                .owners()
+                .layout()
+                .map_or(0, |it| it.moves.len()),
         );
         let waiting = Some(&health.waiting).filter(|_| peers.map.is_none());
         out.add("marline_waiting", waiting.map_or("", String::as_str));
@@ -485,8 +492,8 @@ fn nodes(it: &Observer<'_, '_>, out: &mut InfoWriter) {
         out.add(&format!("{name}_fix"), finding.fix);
     }
     let Some((map, peers)) = node
-        .peers
-        .as_ref()
+        .cluster
+        .peers()
         .and_then(|it| Some((it.map.as_ref()?, it)))
     else {
         let (address, own) = (node.lifecycle.listening, node.state());
@@ -527,12 +534,12 @@ fn nodes(it: &Observer<'_, '_>, out: &mut InfoWriter) {
 
 /// What the balancer needs to find the leader of a key.
 fn routes(it: &Observer<'_, '_>, out: &mut InfoWriter) {
-    if it.node.place().is_some() && !it.node.is_loading() {
+    if it.node.cluster.place().is_some() && !it.node.engine.is_loading() {
         for (name, value) in masters::routes(it.node) {
             out.add(name, value.join(","));
         }
     }
-    if !it.node.is_loading() {
+    if !it.node.engine.is_loading() {
         out.add("marline_spare_clients", masters::spare_clients(it.node));
         out.add("marline_outdated_logins", it.node.access.outdated_logins);
         // The balancer of 0.14.0 reads this.
@@ -568,7 +575,7 @@ fn waits(it: &Observer<'_, '_>, out: &mut InfoWriter) {
 /// The replicas on this node, with the replication lag of the followers of those that lead.
 fn replicas(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     let replicas = it.node.engine.keyspace.replicas();
-    for shard in replicas.filter(|_| !it.node.is_loading()) {
+    for shard in replicas.filter(|_| !it.node.engine.is_loading()) {
         let (state, index, store) = (shard.hard_state(), shard.last_index(), shard.store());
         let mut text = format!(
             "is_leader={},term={},index={index},commit={},applied={},keys={},memory={}",

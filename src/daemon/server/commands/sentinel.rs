@@ -50,14 +50,14 @@ impl<'n> View<'n> {
             master: Instance {
                 name: &node.lifecycle.name,
                 address: own_address(it),
-                is_up: node.peers.is_none() && !node.is_loading(),
+                is_up: node.cluster.is_none() && !node.engine.is_loading(),
                 is_own: true,
             },
             replicas: Vec::new(),
             quorum: 1,
             epoch: 0,
         };
-        let Some(peers) = &node.peers else {
+        let Some(peers) = node.cluster.peers() else {
             return view;
         };
         let Some(map) = &peers.map else { return view };

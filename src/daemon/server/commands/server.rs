@@ -172,7 +172,7 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         Ok(wanted) => wanted,
         Err(text) => return ctx.error(text),
     };
-    if ctx.node.peers.is_some() {
+    if ctx.node.cluster.is_some() {
         return cluster_wait::wait(ctx, wanted);
     }
     if wanted.replicas == 0 || ctx.in_transaction {
@@ -274,7 +274,7 @@ pub fn bgsave(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
 
 /// A shard of this node whose other reachable replicas are no majority.
 fn shard_that_needs(node: &Node) -> Option<u16> {
-    let peers = node.peers.as_ref()?;
+    let peers = node.cluster.peers()?;
     let map = peers.map.as_ref()?;
     let is_other = |it: &&ReplicaId| it.node() != peers.own.node && peers.is_reachable(it.node());
     let mut shards = map

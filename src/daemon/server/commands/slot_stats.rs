@@ -129,7 +129,7 @@ fn own_shards(node: &Node) -> Vec<u16> {
 
 /// CLUSTER SLOT-STATS SLOTSRANGE start end | ORDERBY metric [LIMIT limit] [ASC | DESC].
 pub fn slot_stats(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
-    if ctx.node.peers.is_none() {
+    if ctx.node.cluster.is_none() {
         return ctx.error(NO_CLUSTER);
     }
     let (stats, keyspace) = (&ctx.node.metrics.slots, &ctx.node.engine.keyspace);

@@ -95,8 +95,8 @@ fn cluster(node: &Node) -> Json {
     };
     let shards = 0..node.engine.keyspace.count();
     let known = node
-        .peers
-        .as_ref()
+        .cluster
+        .peers()
         .and_then(|peers| Some((peers, peers.map.as_ref()?)));
     let Some((peers, map)) = known else {
         let own = options
@@ -164,7 +164,8 @@ fn begin_scan(ctx: &mut Context<'_, '_, '_>, request: &[u8]) -> Result<(u64, u64
     let users = readers.map(|rules| User::parse("reader", rules.as_str()?).ok());
     let users: Vec<User> = users.collect::<Option<_>>().ok_or_else(invalid)?;
     // Only a cut names a list of shards. A query without one was planned before the cluster had further shards.
-    if !request["shard"].is_array() && ctx.node.has_loans() && ctx.node.owners().steps() > 0 {
+    if !request["shard"].is_array() && ctx.node.has_loans() && ctx.node.engine.owners().steps() > 0
+    {
         return Err(MOVED.to_owned());
     }
     let engine = &mut ctx.node.engine;

@@ -85,7 +85,7 @@ pub fn standby(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         catalog::change(ctx, CommandId::ReplStandby, args)
     } else if is("FENCE", 4) && standby_id(args.at(3)).is_some() || is("UNFENCE", 3) {
         // The last release would store the fence, and go on writing.
-        if !ctx.node.is_cluster_upgraded() {
+        if !ctx.node.cluster.is_cluster_upgraded() {
             return ctx.error(crate::node::peers::NO_COMMAND);
         }
         catalog::change(ctx, CommandId::ReplStandby, args)
@@ -132,7 +132,7 @@ fn mark(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Option<Flow> {
         return Some(ctx.error(NOT_LEADER));
     }
     // On a standalone node, shard 0 stands for all.
-    let place = if node.peers.is_some() { shard } else { 0 };
+    let place = if node.cluster.is_some() { shard } else { 0 };
     Some(run::effect(ctx, CommandId::ReplStandby, place, |ctx| {
         let expected = RequestId {
             session,

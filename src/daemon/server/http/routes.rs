@@ -58,7 +58,7 @@ pub fn check_site(request: &Request, node: &Node) -> Result<(), Response> {
         return Ok(());
     }
     let announced = node.config.options.announce.as_ref();
-    let own = node.peers.as_ref().map(|peers| &peers.own.address);
+    let own = node.cluster.peers().map(|peers| &peers.own.address);
     let own = own.or(announced).map(Address::host);
     let listed = node.config.options.http_hosts.iter().map(String::as_str);
     site::check(request, "node", listed.chain(own))

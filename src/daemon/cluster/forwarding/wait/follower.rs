@@ -53,7 +53,7 @@ pub fn receive(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>) {
             Response::Reply(NO_COPY),
         );
     };
-    if let Some(peers) = &mut ctx.node.peers {
+    if let Some(peers) = ctx.node.cluster.peers_mut() {
         let by_index = peers.waits.unapplied.entry(shard).or_default();
         by_index.entry(index).or_default().push(AppliedRequest {
             link: ctx.conn,
@@ -66,7 +66,7 @@ pub fn receive(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>) {
 
 /// At the end of a turn: answers the requests whose entries are applied, and synced if necessary.
 pub fn flush(node: &mut Node, now: Nanos) {
-    let Some(peers) = node.peers.as_deref_mut() else {
+    let Some(peers) = node.cluster.peers_mut() else {
         return;
     };
     let waits = &mut peers.waits;
@@ -96,7 +96,9 @@ pub fn flush(node: &mut Node, now: Nanos) {
 
 /// At every tick: drops the requests for which no leader waits any more.
 pub fn tick(node: &mut Node, now: Nanos) {
-    let Some(peers) = &mut node.peers else { return };
+    let Some(peers) = node.cluster.peers_mut() else {
+        return;
+    };
     let is_awaited = |it: &AppliedRequest| now < it.since + WAIT_NANOS_MAX;
     peers.waits.unsynced.retain(is_awaited);
     for by_index in peers.waits.unapplied.values_mut() {

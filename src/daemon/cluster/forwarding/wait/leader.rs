@@ -58,7 +58,10 @@ pub fn serve(
 
 /// Begins to count in a shard that this node leads.
 pub(super) fn begin(node: &mut Node, net: &mut Net<'_, Node>, wait: ShardWait) {
-    let peers = node.peers.as_mut().expect("only a cluster has followers");
+    let peers = node
+        .cluster
+        .peers_mut()
+        .expect("only a cluster has followers");
     let id = peers.broadcast.next_id();
     let count = CopyCount {
         wait,
@@ -75,7 +78,7 @@ pub(super) fn begin(node: &mut Node, net: &mut Net<'_, Node>, wait: ShardWait) {
 
 /// Processes the answer of a follower. Returns false if the id belongs to no count.
 pub fn on_response(cx: &mut Cx<'_, Node>, from: NodeId, id: u64, response: Response<'_>) -> bool {
-    let peers = cx.app.peers.as_mut();
+    let peers = cx.app.cluster.peers_mut();
     let Some(count) = peers.and_then(|it| it.waits.counts.get_mut(&id)) else {
         return false;
     };
@@ -94,7 +97,7 @@ fn poll(cx: &mut Cx<'_, Node>, id: u64, pause: Duration) {
 
 /// Ends a count if possible. Otherwise returns the time until its timeout.
 fn check(cx: &mut Cx<'_, Node>, id: u64) -> Option<Duration> {
-    let mut count = cx.app.peers.as_mut()?.waits.counts.remove(&id)?;
+    let mut count = cx.app.cluster.peers_mut()?.waits.counts.remove(&id)?;
     let wait = count.wait;
     let shard = wait.ticket.shard;
     let is_awaited = match wait.part {
@@ -125,7 +128,7 @@ fn check(cx: &mut Cx<'_, Node>, id: u64) -> Option<Duration> {
         finish(cx, &wait, copies);
         return None;
     }
-    cx.app.peers.as_mut()?.waits.counts.insert(id, count);
+    cx.app.cluster.peers_mut()?.waits.counts.insert(id, count);
     Some(Duration::from_nanos(wait.until - now))
 }
 
@@ -160,7 +163,10 @@ fn last_index(cx: &mut Cx<'_, Node>, count: &mut CopyCount) -> Option<u64> {
 fn ask_followers(node: &mut Node, id: u64, count: &mut CopyCount, index: u64) -> bool {
     let ShardWait { ticket, wanted, .. } = count.wait;
     let shard = node.engine.keyspace.shard(ticket.shard);
-    let peers = node.peers.as_mut().expect("only a cluster has followers");
+    let peers = node
+        .cluster
+        .peers_mut()
+        .expect("only a cluster has followers");
     let mut expects_answers = false;
     for replica in shard.followers() {
         let member = ReplicaId(replica.replica).node();

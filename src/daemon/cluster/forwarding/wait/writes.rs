@@ -12,7 +12,7 @@ use crate::topology::map::NodeId;
 /// The writes of the present client.
 #[inline]
 pub fn of_client<'c>(ctx: &'c mut Context<'_, '_, '_>) -> &'c mut Written {
-    let steps = ctx.node.owners().steps();
+    let steps = ctx.node.engine.owners().steps();
     let client = ctx.client();
     client.written.get_or_insert_with(|| {
         let mut written = Box::new(Written::new(steps));
@@ -33,19 +33,19 @@ pub fn note(ctx: &mut Context<'_, '_, '_>, shard: u16) {
 
 /// Notes the shards to which a unit may write that `main` executes on borrowed keys.
 pub fn note_borrowing(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) {
-    if unit.has_script() || unit.reach(ctx.node.owners()) == Reach::All {
+    if unit.has_script() || unit.reach(ctx.node.engine.owners()) == Reach::All {
         return of_client(ctx).add_anywhere();
     }
     of_client(ctx).add(MAIN, None);
     for key in &unit.claim(Claim::of_command).keys {
-        let shard = ctx.node.owners().of_key(key);
+        let shard = ctx.node.engine.owners().of_key(key);
         of_client(ctx).add(shard, None);
     }
 }
 
 /// The latest term of a shard that this node knows of, with or without a replica.
 pub(super) fn known_term(node: &Node, shard: u16) -> u64 {
-    let leaders = node.peers.iter().map(|it| &it.leaders.terms);
+    let leaders = node.cluster.peers().into_iter().map(|it| &it.leaders.terms);
     let announced = leaders.flat_map(|it| it.range((shard, 0)..=(shard, NodeId::MAX)));
     announced.fold(node.engine.keyspace.term(shard), |latest, (_, &term)| {
         latest.max(term)

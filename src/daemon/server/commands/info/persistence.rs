@@ -36,7 +36,7 @@ pub(super) fn persistence(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     out.add("marline_snapshot_last_ms", last.took_ms);
     out.add("marline_log_segments", log.segments.count());
     out.add("marline_backlog_bytes", engine.backlog_bytes());
-    let feeds = node.peers.as_ref().map(|it| &it.feeds);
+    let feeds = node.cluster.peers().map(|it| &it.feeds);
     out.add(
         "marline_backlog_sent_bytes",
         feeds.map_or(0, |it| it.sent_bytes),

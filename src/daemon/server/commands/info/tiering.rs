@@ -6,11 +6,14 @@ use crate::node::context::Observer;
 pub(super) fn tiering(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     let (node, engine) = (it.node, &it.node.engine);
     let (cold, report) = (engine.keyspace.cold(), engine.tiering_report());
-    out.add("marline_tiering_size", node.cold_bytes_max());
+    out.add("marline_tiering_size", node.config.cold_bytes_max());
     out.add("marline_cold_keys", cold.keys);
     out.add("marline_cold_chunks", cold.chunks);
     out.add("marline_cold_bytes", cold.bytes);
-    let (dataset, spillable) = (engine.keyspace.dataset_bytes(), node.spillable_bytes());
+    let (dataset, spillable) = (
+        engine.keyspace.dataset_bytes(),
+        node.engine.spillable_bytes(),
+    );
     out.add("marline_spillable_bytes", spillable);
     out.add("marline_resident_bytes", dataset.saturating_sub(spillable));
     out.add("marline_value_files", report.files);
