@@ -152,7 +152,11 @@ impl Machine {
 impl Machine {
     /// The members that have left its map in its last turn.
     fn take_left(&mut self) -> Vec<u32> {
-        let Some((map, _)) = self.process.as_ref().and_then(|it| it.app().place()) else {
+        let Some((map, _)) = self
+            .process
+            .as_ref()
+            .and_then(|it| it.app().cluster.place())
+        else {
             return Vec::new();
         };
         if map.nodes.keys().eq(&self.members) {
@@ -172,7 +176,7 @@ impl Machine {
             let map = peers.map.as_ref().filter(|_| !peers.own.is_removed);
             map.is_some_and(|map| map.nodes.contains_key(&peers.own.node))
         });
-        let is_ready = is_member && !state.is_loading();
+        let is_ready = is_member && !state.engine.is_loading();
         if std::mem::replace(&mut self.is_ready, is_ready) != is_ready {
             troubles.set(Trouble::Unready(node), !is_ready, now);
         }
@@ -417,7 +421,11 @@ impl World {
     pub fn pause_commands(&mut self, node: usize, time: Duration, includes_reads: bool) {
         let process = self.machine(node).process.as_mut().unwrap();
         let nanos = time.as_nanos() as Nanos;
-        process.with(|cx| cx.app.pause_clients(&mut cx.net, nanos, includes_reads));
+        process.with(|cx| {
+            cx.app
+                .waiting
+                .pause_clients(&mut cx.net, nanos, includes_reads)
+        });
     }
 
     pub fn is_up(&self, node: usize) -> bool {
@@ -536,7 +544,9 @@ impl World {
             return;
         };
         let is_lost = |world: &World, node: usize| {
-            let state = world.node(node).filter(|state| state.place().is_none());
+            let state = world
+                .node(node)
+                .filter(|state| state.cluster.place().is_none());
             let target = state.and_then(|state| state.config.options.join.as_ref());
             let is_old = world.machines[node - 1].version < map.version;
             is_old && world.is_up(node)

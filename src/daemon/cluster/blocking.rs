@@ -10,14 +10,15 @@ use crate::exec::admit::Needs;
 use crate::exec::command::{Handle, Step};
 use crate::exec::unit::Unit;
 use crate::exec::{blocking, once, run, stages, wake};
-use crate::node::Node;
 use crate::node::clients::answer;
 use crate::node::clients::blocked::{BlockedCommand, State};
+use crate::node::clients::client::Clients;
 use crate::node::clients::ticket::Ticket;
 use crate::node::peers::frames::WAITS;
 use crate::node::peers::messages;
 use crate::node::peers::messages::Message;
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
+use crate::node::{Node, Waiting};
 use crate::order::outcome::Outcome;
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
@@ -28,14 +29,14 @@ use crate::wire::request::Args;
 use super::forwarding::{forward, outbound};
 use super::route::{self, Destination};
 
-fn command_of<'n>(node: &'n mut Node, ticket: &Ticket) -> Option<&'n mut BlockedCommand> {
-    let command = node.waiting.blocked.commands.get_mut(&ticket.conn);
+fn command_of<'n>(waiting: &'n mut Waiting, ticket: &Ticket) -> Option<&'n mut BlockedCommand> {
+    let command = waiting.blocked.commands.get_mut(&ticket.conn);
     command.filter(|command| command.ticket.number == ticket.number)
 }
 
 /// A command waits on the node `leader`.
 pub fn on_waiting(cx: &mut Cx<'_, Node>, ticket: &Ticket, leader: NodeId) {
-    let Some(command) = command_of(cx.app, ticket) else {
+    let Some(command) = command_of(&mut cx.app.waiting, ticket) else {
         return;
     };
     command.enter(State::On(leader));
@@ -50,7 +51,7 @@ pub fn on_waiting(cx: &mut Cx<'_, Node>, ticket: &Ticket, leader: NodeId) {
 
 /// A command has found no leader in time. It goes on waiting for one, unless it shall end.
 pub fn on_no_leader(cx: &mut Cx<'_, Node>, ticket: &Ticket) {
-    let Some(command) = command_of(cx.app, ticket) else {
+    let Some(command) = command_of(&mut cx.app.waiting, ticket) else {
         return;
     };
     command.on_attempt_lost();
@@ -79,7 +80,8 @@ fn abandon(cx: &mut Cx<'_, Node>, conn: ConnId) {
     let (ticket, client) = (command.ticket, command.client);
     match command.state {
         State::On(_) => forward::send_own(
-            cx.app,
+            &mut cx.app.clients,
+            &mut cx.app.cluster,
             cx.net.now(),
             ticket.shard,
             false,
@@ -105,14 +107,21 @@ pub fn give_up(cx: &mut Cx<'_, Node>, conn: ConnId) {
     let (shard, unblock) = (command.ticket.shard, Message::Unblock(command.client));
     peers.session.doubt(shard);
     match command.state.is_running() {
-        true => forward::send_own(cx.app, cx.net.now(), shard, false, &unblock),
+        true => forward::send_own(
+            &mut cx.app.clients,
+            &mut cx.app.cluster,
+            cx.net.now(),
+            shard,
+            false,
+            &unblock,
+        ),
         false => abandon(cx, conn),
     }
 }
 
 /// The leader has asked for the command of a client again.
-pub fn on_ready(node: &mut Node, client: u64) {
-    let (blocked, conn) = (&mut node.waiting.blocked, node.clients.by_id(client));
+pub fn on_ready(clients: &Clients, waiting: &mut Waiting, client: u64) {
+    let (blocked, conn) = (&mut waiting.blocked, clients.by_id(client));
     let waits = |conn: &ConnId| {
         blocked
             .commands
@@ -144,7 +153,7 @@ pub fn on_attempt_reply(
     ticket: &Ticket,
     (outcome, reply): (Outcome, &[u8]),
 ) {
-    let Some(command) = command_of(cx.app, ticket) else {
+    let Some(command) = command_of(&mut cx.app.waiting, ticket) else {
         return;
     };
     if outcome != Outcome::Referred {
@@ -169,8 +178,8 @@ pub fn on_late(cx: &mut Cx<'_, Node>, request: &ForwardedRequest) -> bool {
         return false;
     };
     let is_blocking = request.flags & WAITS != 0;
-    let Some(command) =
-        command_of(cx.app, &ticket).filter(|it| is_blocking && it.state != State::Withdrawing)
+    let Some(command) = command_of(&mut cx.app.waiting, &ticket)
+        .filter(|it| is_blocking && it.state != State::Withdrawing)
     else {
         return false;
     };
@@ -263,7 +272,7 @@ fn retry(cx: &mut Cx<'_, Node>, conn: ConnId, handle: Handle) {
         return abandon(cx, conn);
     }
     let (attempt, client, is_repeated) = (command.attempt(), command.client, command.is_repeated);
-    set_state(cx.app, &ticket, State::Running);
+    set_state(&mut cx.app.waiting, &ticket, State::Running);
     let flow = run::resume(cx.app, &mut cx.net, ticket, |ctx| {
         (
             ctx.request.attempt,
@@ -277,12 +286,12 @@ fn retry(cx: &mut Cx<'_, Node>, conn: ConnId, handle: Handle) {
         stages::command(ctx, spec, args.args(), to, handle)
     });
     if flow.is_retried() {
-        set_state(cx.app, &ticket, State::Due);
+        set_state(&mut cx.app.waiting, &ticket, State::Due);
     }
 }
 
-fn set_state(node: &mut Node, ticket: &Ticket, state: State) {
-    command_of(node, ticket)
+fn set_state(waiting: &mut Waiting, ticket: &Ticket, state: State) {
+    command_of(waiting, ticket)
         .into_iter()
         .for_each(|command| command.enter(state));
 }

@@ -17,10 +17,11 @@ use std::time::Duration;
 
 use crate::node::Node;
 use crate::node::catalog::{self, renewal};
+use crate::node::clients::client::Clients;
 use crate::node::clients::message::TaskResult;
 use crate::node::clients::ticket::Ticket;
-use crate::node::peers::frames;
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
+use crate::node::peers::{Cluster, frames};
 use crate::order::outcome::Outcome;
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
@@ -33,10 +34,16 @@ use super::forwarding::{forward, sessions};
 use super::members::apply_map;
 
 /// Sends a [change](catalog::changed) to the leader of the meta shard. Deferred settings have no client.
-pub fn request(node: &mut Node, now: Nanos, reply: Ticket, args: Args<'_>) {
+pub fn request(
+    clients: &mut Clients,
+    cluster: &mut Cluster,
+    now: Nanos,
+    reply: Ticket,
+    args: Args<'_>,
+) {
     let mut request = ForwardedRequest::new(ReplyTo::Client(reply), 0, ReplyFormat::Resp2, 0, args);
-    request.id = sessions::next_id(node, META);
-    forward::send(node, now, META, true, request);
+    request.id = sessions::next_id(cluster, META);
+    forward::send(clients, cluster, now, META, true, request);
 }
 
 /// The response to a change: the map or an error. The client is answered when its own node has applied the map.
@@ -77,8 +84,8 @@ pub fn on_response(
             Some(TaskResult::Bulk(name)) => reply.bulk(&name),
             _ => reply.ok(),
         });
-        if has_map && renewal::is_in_use(cx.app) {
-            renewal::confirm(cx.app, pending, out);
+        if has_map && renewal::is_in_use(&cx.app.catalog) {
+            renewal::confirm(&mut cx.app.catalog, &cx.app.cluster, pending, out);
         } else {
             forward::deliver(cx, &pending, (outcome, &out));
         }

@@ -15,9 +15,9 @@ pub(super) mod readiness;
 use crate::config::address::Address;
 use crate::config::shell;
 use crate::directory::recover;
-use crate::node::Node;
 use crate::node::peers::link::Link;
 use crate::node::peers::{Outage, Peers};
+use crate::node::{Config, Node};
 use crate::reactor::app::Cx;
 use crate::reactor::timer::Nanos;
 use crate::shard::state::TICK_NANOS;
@@ -163,7 +163,7 @@ pub fn waiting_reason(node: &Node) -> String {
     let Some(peers) = node.cluster.peers() else {
         return String::new();
     };
-    if let Some(reason) = super::peers::identity::certificate_error(node) {
+    if let Some(reason) = super::peers::identity::certificate_error(&node.config, &node.lifecycle) {
         return reason;
     }
     let identity = |address: &Address| peers.links.at(address)?.identity();
@@ -211,7 +211,7 @@ pub fn waiting_reason(node: &Node) -> String {
             )
         }));
         let plan = name.and_then(|name| node.clients.plan_of(name));
-        reasons.extend(plan.and_then(|plan| plan_difference(node, address, plan)));
+        reasons.extend(plan.and_then(|plan| plan_difference(&node.config, address, plan)));
     }
     match reasons.is_empty() {
         true => "the --cluster lists of its nodes may lead to different nodes".to_owned(),
@@ -220,8 +220,8 @@ pub fn waiting_reason(node: &Node) -> String {
 }
 
 /// How the plan of the node at `address` differs from that of this node.
-fn plan_difference(node: &Node, address: &Address, plan: &str) -> Option<String> {
-    let options = &node.config.options;
+fn plan_difference(config: &Config, address: &Address, plan: &str) -> Option<String> {
+    let options = &config.options;
     let own = [
         ("--shards", usize::from(options.shards)),
         ("--replicas", usize::from(options.replicas)),

@@ -18,12 +18,14 @@ use crate::exec::command::{Handle, Step};
 use crate::exec::unit::{Exec, Part, Unit};
 use crate::exec::{blocking, once, run, stages};
 use crate::node::Node;
+use crate::node::clients::client::Clients;
 use crate::node::clients::held::{Again, HeldReply};
 use crate::node::clients::ticket::{
     ACK_ON_LEADER, ANSWERED, BLOCKING, Origin, READ, REFUSED, REPEATED, RETRY, Ticket,
 };
 use crate::node::clients::{answer, closing};
 use crate::node::context::{Context, Flow};
+use crate::node::peers::Cluster;
 use crate::node::peers::frames::Response;
 use crate::node::peers::messages::Attempt;
 use crate::order::outcome::{self, Failure};
@@ -47,7 +49,7 @@ pub fn fail(cx: &mut Cx<'_, Node>, reply: &HeldReply, outcome: Outcome, handle: 
     debug_assert_ne!(outcome, Outcome::Committed);
     let (ticket, node) = (&reply.ticket, &mut *cx.app);
     if outcome == Outcome::NoSpace {
-        note_unlogged(node, reply);
+        note_unlogged(&node.clients, &mut node.cluster, reply);
     }
     let is_unknown = outcome == Outcome::Unknown && !ticket.has(READ);
     let is_decided = |node: &Node| {
@@ -62,12 +64,17 @@ pub fn fail(cx: &mut Cx<'_, Node>, reply: &HeldReply, outcome: Outcome, handle: 
         }
         Origin::Node => {}
         // Its node sends the command again, with its id.
-        Origin::BlockedPeer => answer::respond(node, ticket.conn, ticket.number, Response::Ready),
+        Origin::BlockedPeer => answer::respond(
+            &mut node.cluster,
+            ticket.conn,
+            ticket.number,
+            Response::Ready,
+        ),
         Origin::Blocked if outcome == Outcome::NoSpace && ticket.has(RETRY) => {
             give_up(cx, reply, handle);
         }
         Origin::Blocked if !is_unknown || ticket.id.is_some() => {
-            blocking::wait_again(node, ticket.conn, is_unknown);
+            blocking::wait_again(&mut node.waiting, ticket.conn, is_unknown);
         }
         _ if outcome == Outcome::NoSpace
             && (ticket.has(RETRY) || ticket.has(REPEATED) && is_decided(node)) =>
@@ -86,28 +93,33 @@ pub fn fail(cx: &mut Cx<'_, Node>, reply: &HeldReply, outcome: Outcome, handle: 
         Origin::Peer
             if outcome == Outcome::Unknown && ticket.id.is_some_and(|id| id.number > 0) =>
         {
-            answer::reject_undecided(node, ticket.conn, ticket.shard, ticket.number);
+            answer::reject_undecided(&mut node.cluster, ticket.conn, ticket.shard, ticket.number);
         }
         // It may have been executed in `main` at its first attempt, to which this shard has referred it.
         Origin::Peer if ticket.has(REPEATED) && ticket.id.is_some() && node.has_loans() => {
-            answer::reject_undecided(node, ticket.conn, ticket.shard, ticket.number);
+            answer::reject_undecided(&mut node.cluster, ticket.conn, ticket.shard, ticket.number);
         }
         Origin::Peer if is_unknown => send_error(cx, reply, answer::UNKNOWN),
-        Origin::Peer => answer::reject_forwarded(node, ticket.conn, ticket.shard, ticket.number),
+        Origin::Peer => answer::reject_forwarded(
+            &node.engine,
+            &mut node.cluster,
+            ticket.conn,
+            ticket.shard,
+            ticket.number,
+        ),
         Origin::Shared => answer_with(cx, reply, REPEAT),
         Origin::Client | Origin::Blocked => fail_client(cx, reply, outcome, is_unknown),
     }
 }
 
 /// Notes that the log has no space for the replies of some units.
-fn note_unlogged(node: &mut Node, reply: &HeldReply) {
+fn note_unlogged(clients: &Clients, cluster: &mut Cluster, reply: &HeldReply) {
     let ticket = reply.ticket;
-    once::note_unlogged(node, ticket.id, Some(ticket));
+    once::note_unlogged(cluster, ticket.id, Some(ticket));
     // Merged replies have only the id of their first request.
     if reply.count > 1
         && let Some(id) = ticket.id.filter(|it| it.is_of_balancer())
-        && let (Some(client), Some(peers)) =
-            (node.clients.get(ticket.conn), node.cluster.peers_mut())
+        && let (Some(client), Some(peers)) = (clients.get(ticket.conn), cluster.peers_mut())
     {
         let last = id.number.max(client.connection.last_number);
         (peers.unlogged).add(peers.ticks, id.session, id.number..last + 1);
@@ -131,13 +143,14 @@ fn give_up(cx: &mut Cx<'_, Node>, reply: &HeldReply, handle: Handle) {
 
 fn fail_client(cx: &mut Cx<'_, Node>, reply: &HeldReply, outcome: Outcome, is_unknown: bool) {
     let (ticket, is_undone) = (&reply.ticket, outcome == Outcome::NotLeader);
-    let may_run_again = is_undone && !closing::has_begun(cx.app, &cx.net, ticket.conn);
+    let may_run_again = is_undone && !closing::has_begun(&cx.app.clients, &cx.net, ticket.conn);
     if ticket.is_of_balancer() {
         // The balancer sends the command to another node, and with it those that follow.
         answer_with(cx, reply, REPEAT);
         answer::disconnect(cx.app, &mut cx.net, ticket.conn);
     } else if is_undone && ticket.has(BLOCKING)
-        || is_unknown && answer::disconnects_if_unknown(cx.app, ticket.conn)
+        || is_unknown
+            && answer::disconnects_if_unknown(&cx.app.clients, &cx.app.config, ticket.conn)
     {
         // Some job queues stop at an error of a blocking command.
         answer::disconnect_at(cx.app, &mut cx.net, ticket);
@@ -181,7 +194,7 @@ fn answer_with(cx: &mut Cx<'_, Node>, reply: &HeldReply, Failure { outcome, text
 fn answer_again(cx: &mut Cx<'_, Node>, ticket: &Ticket) -> bool {
     let (mut ticket, shard) = (*ticket, ticket.shard);
     let is_logged =
-        |id| once::is_decided(cx.app, shard, id) && !once::is_unlogged(cx.app, shard, id);
+        |id| once::is_decided(cx.app, shard, id) && !once::is_unlogged(&cx.app.engine, shard, id);
     if ticket.has(RETRY) && !ticket.id.is_some_and(is_logged) {
         // A node that stops commits no refusal.
         if !cx.app.lifecycle.stopping.accepts_writes() {
@@ -233,7 +246,7 @@ fn read_again(cx: &mut Cx<'_, Node>, reply: &HeldReply, handle: Handle) -> bool 
 fn send_again(ctx: &mut Context<'_, '_, '_>, ticket: &Ticket, again: &Again) -> Flow {
     ctx.request.id = ticket
         .id
-        .or_else(|| sessions::next_id(ctx.node, ticket.shard));
+        .or_else(|| sessions::next_id(&mut ctx.node.cluster, ticket.shard));
     match again {
         Again::Read(args) => {
             let spec = table::spec(ticket.command);

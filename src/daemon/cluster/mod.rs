@@ -42,10 +42,10 @@ use crate::features::loans::deferred;
 use crate::features::{eviction, loans, moves};
 use crate::node::Node;
 use crate::node::catalog::renewal;
-use crate::node::peers::Peers;
 use crate::node::peers::link::{LinkEvent, Listening, put_bulk};
 use crate::node::peers::links::LinkId;
 use crate::node::peers::session::OwnSession;
+use crate::node::peers::{Cluster, Peers};
 use crate::node::pubsub::event_classes::EventClasses;
 use crate::node::pubsub::invalidation;
 use crate::reactor::app::Cx;
@@ -71,12 +71,12 @@ const MEMBERSHIP_TICKS: u64 = 1;
 /// Joins or bootstraps the cluster that the node belongs to, if any, after its data are loaded. `stored`: the last map
 /// in the data directory.
 pub fn start(cx: &mut Cx<'_, Node>, stored: Option<Map>) {
-    let maps = [apply_map::map_in_meta_shard(cx.app), stored];
+    let maps = [apply_map::map_in_meta_shard(&cx.app.engine), stored];
     let map = maps.into_iter().flatten().max_by_key(|map| map.epoch);
     if map.is_none() && cx.app.config.options.is_standalone() {
         return;
     }
-    let mut own = own_identity(cx.app);
+    let mut own = own_identity(&cx.app.config, &cx.app.lifecycle);
     own.may_be_copy = !cx.app.engine.is_founding()
         && map
             .as_ref()
@@ -90,7 +90,9 @@ pub fn start(cx: &mut Cx<'_, Node>, stored: Option<Map>) {
     cx.app.clients.number_as_member();
     cx.app.engine.batches.split();
     match map {
-        Some(map) if bootstrap::is_incomplete(cx.app, &map) => bootstrap::create_replicas(cx, map),
+        Some(map) if bootstrap::is_incomplete(&cx.app.engine, &map) => {
+            bootstrap::create_replicas(cx, map)
+        }
         Some(map) => apply_map::apply(cx, map),
         None => bootstrap::start(cx),
     }
@@ -111,7 +113,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     if cx.app.cluster.is_none() {
         return;
     }
-    if repair::pending(cx.app).is_some() {
+    if repair::pending(&cx.app.cluster).is_some() {
         return repair::tick(cx);
     }
     blocking::tick(cx);
@@ -136,12 +138,12 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     snapshot_send::tick(cx);
     transaction::tick(cx.app);
     snapshot_receive::tick(cx.app);
-    hash_seed::tick(cx.app);
+    hash_seed::tick(&mut cx.app.engine);
     condition::tick(cx.app);
     eviction::exchange::tick(cx.app);
     overdue::tick(cx.app);
-    commit_notices::tick(cx.app);
-    wait::follower::tick(cx.app, cx.net.now());
+    commit_notices::tick(&cx.app.clients, &mut cx.app.cluster);
+    wait::follower::tick(&mut cx.app.cluster, cx.net.now());
     leader_transfer::advance(cx.app);
     failover::tick(cx);
     let Some(peers) = cx.app.cluster.peers_mut() else {
@@ -169,15 +171,15 @@ pub fn process_link_events(cx: &mut Cx<'_, Node>) {
     let with_events = links.filter(|(_, link)| !link.events.is_empty());
     let ids: Vec<LinkId> = with_events.map(|(id, _)| id).collect();
     for id in ids {
-        while let Some(event) = next_event(cx.app, id) {
+        while let Some(event) = next_event(&mut cx.app.cluster, id) {
             match event {
-                LinkEvent::Ready if repair::pending(cx.app).is_some() => {}
-                LinkEvent::Responses(reply) if repair::pending(cx.app).is_some() => {
+                LinkEvent::Ready if repair::pending(&cx.app.cluster).is_some() => {}
+                LinkEvent::Responses(reply) if repair::pending(&cx.app.cluster).is_some() => {
                     repair::on_reply(cx, &reply);
                 }
                 LinkEvent::Ready => {
                     links::reconcile(cx);
-                    responses::on_link_ready(cx.app, id);
+                    responses::on_link_ready(&mut cx.app.cluster, id);
                     // A leader must know of a build before it hands a shard back.
                     condition::announce(cx.app);
                     links::exchange_addresses(cx, id);
@@ -194,7 +196,7 @@ fn on_link_lost(cx: &mut Cx<'_, Node>, id: LinkId, may_have_crashed: bool) {
     let peers = cx.app.cluster.peers_mut();
     if let Some(lost) = peers.and_then(|peers| peers.links.release(id)) {
         report_unreachable(&mut cx.app.engine.keyspace, lost);
-        snapshot_send::on_link_lost(cx.app, lost);
+        snapshot_send::on_link_lost(&mut cx.app.engine, &mut cx.app.cluster, lost);
         responses::on_link_lost(cx, lost, may_have_crashed);
         blocking::on_link_lost(cx, lost);
         broadcast::on_link_lost(cx, lost);
@@ -212,8 +214,8 @@ fn report_unreachable(keyspace: &mut Keyspace, lost: NodeId) {
     }
 }
 
-fn next_event(node: &mut Node, id: LinkId) -> Option<LinkEvent> {
-    let links = &mut node.cluster.peers_mut()?.links;
+fn next_event(cluster: &mut Cluster, id: LinkId) -> Option<LinkEvent> {
+    let links = &mut cluster.peers_mut()?.links;
     links.get_mut(id)?.events.pop_front()
 }
 
@@ -240,13 +242,13 @@ fn flush_as_member(cx: &mut Cx<'_, Node>) {
     if !cx.app.waiting.reads.is_empty() {
         validation::start_all(cx);
     }
-    pause::announce(cx.app, cx.net.now());
+    pause::announce(&cx.app.waiting, &mut cx.app.cluster, cx.net.now());
     forward::pump_all(cx.app, false);
     moves::announce::flush(cx.app);
     loans::turns::flush(cx.app);
     eviction::exchange::flush(cx);
-    subscriptions::announce(cx.app);
-    wait::follower::flush(cx.app, cx.net.now());
+    subscriptions::announce(&mut cx.app.listeners, &mut cx.app.cluster);
+    wait::follower::flush(&mut cx.app.engine, &mut cx.app.cluster, cx.net.now());
     feeds::flush(cx);
     let (engine, Some(peers)) = (&mut cx.app.engine, cx.app.cluster.peers_mut()) else {
         return;
@@ -291,9 +293,9 @@ pub fn remove_session(cx: &mut Cx<'_, Node>, conn: ConnId) {
     transaction::unwatch(cx.app, now, conn);
     cx.app.access.admission.candidates.remove(&conn);
     cx.app.end_units_of(conn);
-    commit_notices::on_listen(cx.app, conn, false);
+    commit_notices::on_listen(&mut cx.app.engine, &mut cx.app.cluster, conn, false);
     if let Some(sender) = peers::inbound::sender_on(cx.app, conn) {
-        eviction::full::forget(cx.app, sender);
+        eviction::full::forget(&mut cx.app.evictions, sender);
     }
     let Some(peers) = cx.app.cluster.peers_mut() else {
         return;
@@ -309,6 +311,6 @@ pub fn remove_session(cx: &mut Cx<'_, Node>, conn: ConnId) {
     cx.app.update_recording();
     if is_node {
         // It can no longer report changes.
-        invalidation::invalidate_all(cx.app);
+        invalidation::invalidate_all(&mut cx.app.clients, &mut cx.app.listeners);
     }
 }

@@ -13,15 +13,15 @@
 
 use crate::command::id::CommandId;
 use crate::exec::run;
-use crate::node::Node;
 use crate::node::clients::ticket::Ticket;
 use crate::node::context::{Context, Flow};
 use crate::node::pause::Stamps;
 use crate::node::peers::frames::{self, Head};
 use crate::node::peers::gathering::Purpose;
-use crate::node::peers::merge;
 use crate::node::peers::messages::{Message, PAUSE};
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
+use crate::node::peers::{Cluster, merge};
+use crate::node::{Node, Waiting};
 use crate::reactor::timer::Nanos;
 use crate::wire::reply::{ReplyFormat, encoded};
 
@@ -36,7 +36,7 @@ pub fn reaches_all_shards(node: &Node) -> bool {
 
 /// Passes the state of this node, which the present `command` has changed, to the other nodes. Replies with `OK`.
 pub fn spread(ctx: &mut Context<'_, '_, '_>, command: CommandId) -> Flow {
-    let can_ask = !route::has_no_map(ctx.node)
+    let can_ask = !route::has_no_map(&ctx.node.cluster)
         && !ctx.node.engine.is_loading()
         && ctx.node.cluster.is_cluster_upgraded();
     if ctx.in_transaction || !can_ask {
@@ -76,7 +76,14 @@ pub fn ask_leaders(node: &mut Node, now: Nanos, ticket: Ticket) {
         let reply_to = ReplyTo::Part(token, shard.into());
         let request =
             ForwardedRequest::encoded(reply_to, 0, ReplyFormat::Resp2, 0, message.clone());
-        forward::send(node, now, shard, false, request);
+        forward::send(
+            &mut node.clients,
+            &mut node.cluster,
+            now,
+            shard,
+            false,
+            request,
+        );
     }
 }
 
@@ -90,21 +97,20 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, shard: u16, state: &[u8]) -> Flow {
 }
 
 /// At the end of a turn: sends the state of this node on the links that lack it.
-pub fn announce(node: &mut Node, now: Nanos) {
-    let stamps = node.waiting.pause_stamps;
+pub fn announce(waiting: &Waiting, cluster: &mut Cluster, now: Nanos) {
+    let stamps = waiting.pause_stamps;
     if stamps == Stamps::default() {
         return;
     }
-    let is_announced = (node.cluster.peers_mut()).is_none_or(|it| {
+    let is_announced = (cluster.peers_mut()).is_none_or(|it| {
         it.other_links()
             .all(|(_, link)| link.announced.pause == stamps)
     });
-    if is_announced || !node.cluster.is_cluster_upgraded() {
+    if is_announced || !cluster.is_cluster_upgraded() {
         return;
     }
-    let request = frames::command(&[PAUSE, &node.waiting.pause_state(now)]);
-    for (_, link) in node
-        .cluster
+    let request = frames::command(&[PAUSE, &waiting.pause_state(now)]);
+    for (_, link) in cluster
         .peers_mut()
         .into_iter()
         .flat_map(|peers| peers.other_links())

@@ -19,15 +19,15 @@ mod turns;
 use crate::command::spec::CommandSpec;
 use crate::node::clients::client::Client;
 use crate::node::context::Context;
-use crate::node::{Node, Stopping};
+use crate::node::{Config, Stopping};
 use crate::slot;
 use crate::wire::request::Args;
 
 use super::forwarding::forward;
 
 /// Whether `cluster-redirects` names any clients.
-pub fn is_enabled(node: &Node) -> bool {
-    !node.config.values.get("cluster-redirects").is_empty()
+pub fn is_enabled(config: &Config) -> bool {
+    !config.values.get("cluster-redirects").is_empty()
 }
 
 /// The error that sends the current command, whose keys are in `shard`, to the master of their slot. Other nodes must
@@ -47,8 +47,9 @@ pub(super) fn moved(
         return None;
     }
     // node-redis reports an error if it reads the slots while it applies a notice.
-    let is_redirected =
-        |it: &&Client| notices::is_named(node, it) && !peers.notices.dismissed.contains(&ctx.conn);
+    let is_redirected = |it: &&Client| {
+        notices::is_named(&node.config, it) && !peers.notices.dismissed.contains(&ctx.conn)
+    };
     let client = node.clients.get(ctx.conn).filter(is_redirected)?;
     let is_direct = !client.connection.is_proxied && client.pending.unconverted.is_none();
     let other_leader = |it| {

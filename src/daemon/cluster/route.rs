@@ -20,6 +20,7 @@ use crate::features::search::vacancies;
 use crate::node::Node;
 use crate::node::clients::answer;
 use crate::node::context::{Context, Flow};
+use crate::node::peers::Cluster;
 use crate::node::pubsub::monitor;
 use crate::node::waits::Reason;
 use crate::order::outcome::{Failure, Outcome};
@@ -113,7 +114,9 @@ fn send_across(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Flow {
 /// [error](crate::node::clients::closing), because it would send that one again too.
 #[cold]
 fn refuse_while_stopping(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec) -> Flow {
-    if answer::disconnects_if_unknown(ctx.node, ctx.conn) && !ctx.client().is_guarded() {
+    if answer::disconnects_if_unknown(&ctx.node.clients, &ctx.node.config, ctx.conn)
+        && !ctx.client().is_guarded()
+    {
         return Flow::Waits(Reason::Stop);
     }
     run::refuse(ctx, spec, STOPPING);
@@ -171,8 +174,8 @@ fn shard_of(
     if has_typed_error(ctx, unit) {
         return Err(Route::Here(Place::Node));
     }
-    if reach != Reach::None && has_no_map(ctx.node) {
-        let text = bootstrap::waiting_text(ctx.node);
+    if reach != Reach::None && has_no_map(&ctx.node.cluster) {
+        let text = bootstrap::waiting_text(&ctx.node.cluster, &ctx.node.config);
         run::refuse(ctx, spec, Failure::unavailable(&text));
         return Err(Route::Done(Flow::Continue));
     }
@@ -225,7 +228,7 @@ fn is_local_query(ctx: &mut Context<'_, '_, '_>, step: &Step<'_>) -> bool {
         && ctx.request.ticket.is_none()
         && !ctx.has_earlier_replies()
         && runs_here(ctx.node, MAIN)
-        && vacancies::is_within_main(ctx.node, ctx.db, args.at(1))
+        && vacancies::is_within_main(&mut ctx.node.engine, &ctx.node.cluster, ctx.db, args.at(1))
 }
 
 /// Whether a command runs in `main` on borrowed keys, and not in parts.
@@ -313,17 +316,17 @@ fn route_stale_read(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) 
 /// Whether this node leads a shard, and no earlier command is on its way to another one.
 pub fn runs_here(node: &Node, shard: u16) -> bool {
     let is_leader = node.engine.keyspace.is_leader(shard) && !node.is_transferring(shard);
-    is_leader && !has_forwarded(node, shard)
+    is_leader && !has_forwarded(&node.cluster, shard)
 }
 
 /// Whether the node has no cluster map yet, or no longer a valid one.
-pub fn has_no_map(node: &Node) -> bool {
-    let peers = node.cluster.peers();
+pub fn has_no_map(cluster: &Cluster) -> bool {
+    let peers = cluster.peers();
     peers.is_none_or(|peers| peers.map.is_none() || peers.own.is_removed)
 }
 
 /// Whether forwarded commands for a shard are pending: a command that ran here now would overtake them.
-fn has_forwarded(node: &Node, shard: u16) -> bool {
-    let peers = node.cluster.peers();
+fn has_forwarded(cluster: &Cluster, shard: u16) -> bool {
+    let peers = cluster.peers();
     peers.is_some_and(|peers| peers.requests.has_pending(shard))
 }

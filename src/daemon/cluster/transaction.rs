@@ -18,12 +18,13 @@ use crate::command::route::Reach;
 use crate::command::spec::CommandSpec;
 use crate::exec::command::Handle;
 use crate::exec::unit::{Exec, Part, Unit};
-use crate::node::Node;
+use crate::node::clients::client::Clients;
 use crate::node::clients::ticket::Ticket;
 use crate::node::clients::transaction::{LeaderTerm, Transaction};
 use crate::node::context::{Context, Flow};
 use crate::node::peers::messages::{self, Message};
 use crate::node::peers::request::ForwardedRequest;
+use crate::node::{Engine, Node};
 use crate::order::outcome::{Outcome, Refusal};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
@@ -54,10 +55,10 @@ pub fn check_queued(
         return Ok(());
     }
     let reach = ctx.node.engine.owners().of_command(spec, args);
-    if reach != Reach::None && route::has_no_map(ctx.node) {
+    if reach != Reach::None && route::has_no_map(&ctx.node.cluster) {
         return Err((
             Outcome::Refused(Refusal::Unavailable),
-            bootstrap::waiting_text(ctx.node),
+            bootstrap::waiting_text(&ctx.node.cluster, &ctx.node.config),
         ));
     }
     // All that matters before EXEC is whether there are keys.
@@ -69,13 +70,13 @@ pub fn check_queued(
 }
 
 /// A standalone node has become a cluster: notes where the open transactions run, and fails those that cannot.
-pub(super) fn route_open(node: &mut Node) {
+pub(super) fn route_open(engine: &Engine, clients: &mut Clients) {
     let (owners, conns): (_, Vec<ConnId>) = (
-        node.engine.owners().clone(),
-        node.clients.iter().map(|it| it.conn).collect(),
+        engine.owners().clone(),
+        clients.iter().map(|it| it.conn).collect(),
     );
     for conn in conns {
-        let Some(client) = node.clients.get_mut(conn) else {
+        let Some(client) = clients.get_mut(conn) else {
             continue;
         };
         // WAIT must cover its earlier writes.
@@ -181,7 +182,7 @@ pub fn watch(ctx: &mut Context<'_, '_, '_>, keys: Args<'_>, handle: Handle) -> F
     let reach = ctx.node.engine.owners().of_keys(keys.iter());
     let shard = match reach {
         _ if !is_clustered => Some(0),
-        _ if route::has_no_map(ctx.node) => return bootstrap::refuse(ctx),
+        _ if route::has_no_map(&ctx.node.cluster) => return bootstrap::refuse(ctx),
         Reach::One(shard) => Some(shard),
         _ => None,
     };
@@ -200,7 +201,7 @@ pub fn watch(ctx: &mut Context<'_, '_, '_>, keys: Args<'_>, handle: Handle) -> F
         None => scatter_gather::watch(ctx, watcher.id, new.args()),
     };
     match flow {
-        _ if flow.is_retried() => forget_keys(ctx.node, ctx.conn, db, new.args()),
+        _ if flow.is_retried() => forget_keys(&mut ctx.node.clients, ctx.conn, db, new.args()),
         // WATCH may be repeated at the next leader. A read that had overtaken it would then be older than the watch.
         Flow::Pending => return Flow::Barrier,
         Flow::Continue if is_clustered && ctx.is_held => {
@@ -212,8 +213,8 @@ pub fn watch(ctx: &mut Context<'_, '_, '_>, keys: Args<'_>, handle: Handle) -> F
     flow
 }
 
-fn forget_keys(node: &mut Node, conn: ConnId, db: u8, keys: Args<'_>) {
-    if let Some(client) = node.clients.get_mut(conn) {
+fn forget_keys(clients: &mut Clients, conn: ConnId, db: u8, keys: Args<'_>) {
+    if let Some(client) = clients.get_mut(conn) {
         for key in keys.iter() {
             client.watched.keys.remove(&(db, key.into()));
         }
@@ -234,7 +235,7 @@ pub fn on_watch_reply(
     let Ok((_, Message::Watch(client, keys))) = Message::decode(args.args(), 0) else {
         unreachable!("the node has built the message");
     };
-    forget_keys(cx.app, ticket.conn, request.db, keys);
+    forget_keys(&mut cx.app.clients, ticket.conn, request.db, keys);
     if cx
         .app
         .clients
@@ -243,7 +244,8 @@ pub fn on_watch_reply(
     {
         // The leader may have received the command.
         forward::send_own(
-            cx.app,
+            &mut cx.app.clients,
+            &mut cx.app.cluster,
             cx.net.now(),
             ticket.shard,
             false,
@@ -265,7 +267,14 @@ pub fn unwatch(node: &mut Node, now: Nanos, conn: ConnId) {
     shards.extend(std::mem::take(&mut client.pending.watching));
     for shard in shards {
         if !node.end_watches(watcher, is_clustered.then_some(shard)) {
-            forward::send_own(node, now, shard, false, &Message::Unwatch(watcher.id));
+            forward::send_own(
+                &mut node.clients,
+                &mut node.cluster,
+                now,
+                shard,
+                false,
+                &Message::Unwatch(watcher.id),
+            );
         }
     }
 }

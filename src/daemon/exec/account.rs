@@ -3,7 +3,7 @@
 use super::{documents, traces};
 use crate::command::id::CommandId;
 use crate::command::spec::{CommandSpec, flag};
-use crate::node::context::{Context, Flow};
+use crate::node::context::{Context, Flow, Request};
 use crate::node::pubsub::monitor;
 use crate::node::stats::recording;
 use crate::node::stats::slowlog::LogType;
@@ -41,8 +41,8 @@ pub fn is_short(spec: &CommandSpec) -> bool {
 }
 
 /// Whether this node counts the command and its error as its sender.
-fn is_counted(ctx: &Context<'_, '_, '_>) -> bool {
-    ctx.request.tally == Tally::Looped
+fn is_counted(request: &Request) -> bool {
+    request.tally == Tally::Looped
 }
 
 /// Whether MONITOR shows a command after it has run: EXEC follows the commands of its transaction, and a command that
@@ -106,7 +106,7 @@ pub fn call(
 #[cold]
 fn count_error(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, before: usize) {
     let is_part = ctx.in_transaction;
-    if is_part || !is_counted(ctx) && reply::is_error(ctx.reply.written_from(before)) {
+    if is_part || !is_counted(&ctx.request) && reply::is_error(ctx.reply.written_from(before)) {
         traces::on_error(ctx);
         ctx.count_error(spec.id, before);
     }
@@ -197,7 +197,7 @@ pub fn reject(
     (outcome, text): (Outcome, &[u8]),
 ) {
     ctx.set_outcome(outcome);
-    if !is_counted(ctx) {
+    if !is_counted(&ctx.request) {
         traces::on_error(ctx);
         let stats = &mut ctx.node.metrics.stats;
         if let Some(spec) = spec {

@@ -12,12 +12,12 @@ use crate::features::eviction::{self, evict};
 use crate::features::loans::state::Lack;
 use crate::features::search::long_documents::{self, OVERSIZED, WORDS_DO_NOT_FIT};
 use crate::features::tiering::spills;
-use crate::node::Node;
 use crate::node::context::{Context, Flow, Request};
 use crate::node::peers::condition::Shortage;
 use crate::node::peers::messages::Attempt;
 use crate::node::stats::tally::Tally;
 use crate::node::waits::Reason;
+use crate::node::{Listeners, Memory, Node, Waiting};
 use crate::order::outcome::{Failure, Refusal};
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
@@ -170,7 +170,7 @@ fn shortage_error(node: &Node, shard: u16, space: Space, lack: Lack) -> Option<&
         Space::Memory if is_exhausted(node, shard, lack) => Some(OUT_OF_MEMORY),
         Space::Memory
             if has_exceeded_memory(node)
-                || node.memory.hard_limit.own.is_overdue && lacks_memory(node) =>
+                || node.memory.hard_limit.own.is_overdue && lacks_memory(&node.memory) =>
         {
             Some(NO_MEMORY_LEFT)
         }
@@ -212,14 +212,14 @@ fn is_exhausted(node: &Node, shard: u16, lack: Lack) -> bool {
 
 /// Whether the process has only its reserve of memory left.
 #[inline]
-fn lacks_memory(node: &Node) -> bool {
-    node.memory.account.room() < 0
+fn lacks_memory(memory: &Memory) -> bool {
+    memory.account.room() < 0
 }
 
 /// Whether a unit has taken memory that the process cannot keep. Evictions give the reserve back after the unit.
 #[inline(always)]
 fn has_exceeded_memory(node: &Node) -> bool {
-    lacks_memory(node) && !shortage::can_restore_reserve(node)
+    lacks_memory(&node.memory) && !shortage::can_restore_reserve(node)
 }
 
 /// Whether writes that need memory wait until keys are evicted, or values are spilled or moved.
@@ -281,9 +281,9 @@ pub fn index_error(ctx: &mut Context<'_, '_, '_>, needs: Needs) -> Option<&'stat
 }
 
 /// The error of a unit whose messages, which are held until its end, exhaust the memory.
-pub fn message_error(node: &Node) -> Option<&'static str> {
-    let has_many = node.listeners.notices.len() > 1;
-    (has_many && node.memory.account.spare() < 0).then_some(NO_MEMORY_LEFT)
+pub fn message_error(listeners: &Listeners, memory: &Memory) -> Option<&'static str> {
+    let has_many = listeners.notices.len() > 1;
+    (has_many && memory.account.spare() < 0).then_some(NO_MEMORY_LEFT)
 }
 
 /// Whether no other node can have led the shard since the present request has arrived. If not, the lease is renewed.
@@ -309,8 +309,8 @@ pub fn has_lease(node: &mut Node, net: &Net<'_, Node>, shard: u16) -> bool {
 }
 
 /// Whether reads have waited too long for the lease that [`has_lease`] has just missed.
-pub(super) fn is_lease_overdue(node: &Node, shard: u16) -> bool {
-    let time = node.waiting.leaseless.get(&shard);
+pub(super) fn is_lease_overdue(waiting: &Waiting, shard: u16) -> bool {
+    let time = waiting.leaseless.get(&shard);
     time.is_some_and(|time| time.end.saturating_sub(time.start) > LEASELESS_NANOS_MAX)
 }
 
@@ -321,7 +321,7 @@ fn awaits_lease(node: &mut Node, net: &Net<'_, Node>, request: &Request, shard: 
     request.is_repeated
         && request.tally != Tally::Again
         && !has_lease(node, net, shard)
-        && !is_lease_overdue(node, shard)
+        && !is_lease_overdue(&node.waiting, shard)
 }
 
 /// Whether the promotion of a standby may have fenced this cluster, although the node has not learned of it yet.
@@ -346,7 +346,7 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, shard: u16, needs: Needs) -> Option<F
             Reason::Log(shard)
         }
         false if needs.is_due || has_lease(node, ctx.net, shard) => return None,
-        false if is_lease_overdue(node, shard) => {
+        false if is_lease_overdue(&node.waiting, shard) => {
             let error = encoded(ctx.reply.format(), |it| it.error(NO_LEASE));
             once::keep_error(node, shard, ctx.request.id, &error);
             return Some(ctx.fail(Failure::failed(NO_LEASE)));

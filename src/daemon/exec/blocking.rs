@@ -25,7 +25,6 @@ use crate::command::spec::CommandSpec;
 use crate::command::stream_id::ReadFrom;
 use crate::command::{parse, resolve};
 use crate::engine::keyspace::View;
-use crate::node::Node;
 use crate::node::clients::answer;
 use crate::node::clients::blocked::{BlockedCommand, Ending, Interest, Serving, State, Waiter};
 use crate::node::clients::client::Client;
@@ -33,6 +32,7 @@ use crate::node::clients::ticket::{BLOCKING, Origin, Ticket};
 use crate::node::context::{Context, Flow};
 use crate::node::peers::frames::Response;
 use crate::node::peers::messages::Attempt;
+use crate::node::{Engine, Node, Waiting};
 use crate::order::outcome::Outcome;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
@@ -83,9 +83,9 @@ pub fn timeout_ms(command: &Command<'_>) -> Option<u64> {
 }
 
 /// Whether a blocking command has a result, or an error, without waiting.
-fn has_result(node: &Node, db: u8, many: &Many<'_>, keys: &[&[u8]]) -> bool {
-    let keyspace = &node.engine.keyspace;
-    let stored = |key: &[u8]| keyspace.outline(db, key, node.engine.at_ms());
+fn has_result(engine: &Engine, db: u8, many: &Many<'_>, keys: &[&[u8]]) -> bool {
+    let keyspace = &engine.keyspace;
+    let stored = |key: &[u8]| keyspace.outline(db, key, engine.at_ms());
     let entry = |key: &[u8]| stored(key).map(StoredKey::read);
     match many {
         Many::ReadStreams { after, .. } => keys
@@ -104,14 +104,20 @@ fn has_result(node: &Node, db: u8, many: &Many<'_>, keys: &[&[u8]]) -> bool {
 }
 
 /// Notes an XREADGROUP that waits if it must create its consumer, or update its time.
-fn note_consumer(node: &mut Node, ticket: Ticket, many: &Many<'_>, args: Args<'_>) {
+fn note_consumer(
+    engine: &Engine,
+    waiting: &mut Waiting,
+    ticket: Ticket,
+    many: &Many<'_>,
+    args: Args<'_>,
+) {
     let Many::ReadGroup(read) = many else {
         return;
     };
-    let stored = |key| node.engine.keyspace.lookup(ticket.db, key, read.now_ms);
+    let stored = |key| engine.keyspace.lookup(ticket.db, key, read.now_ms);
     let mut streams = read.keys.iter().filter_map(stored).map(StoredKey::read);
     if streams.any(|it| stream_groups::is_unseen(it, read.group, read.consumer, read.now_ms)) {
-        let unseen = &mut node.waiting.blocked.unseen;
+        let unseen = &mut waiting.blocked.unseen;
         unseen.push((ticket, OwnedArgs::copy(args)));
     }
 }
@@ -162,7 +168,7 @@ pub fn wait(
     let (timeout_ms, keys, interest) = awaited(many)?;
     let (db, shard) = (ctx.db, ctx.scope.only.unwrap_or(0));
     let earlier = ctx.remove_attempts();
-    let has_result = has_result(ctx.node, db, many, &keys);
+    let has_result = has_result(&ctx.node.engine, db, many, &keys);
     if ctx.request.attempt == Attempt::Withdraw {
         ctx.reply.nil_array();
         return Some(Flow::Continue);
@@ -181,7 +187,12 @@ pub fn wait(
     }
     let mut ticket = park(ctx, spec, args, shard, timeout_ms);
     if ticket.origin == Origin::Peer {
-        answer::respond(ctx.node, ctx.conn, ticket.number, Response::Waiting);
+        answer::respond(
+            &mut ctx.node.cluster,
+            ctx.conn,
+            ticket.number,
+            Response::Waiting,
+        );
         (ticket.origin, ticket.number) = (Origin::BlockedPeer, ctx.request.client);
     }
     let term = ctx.node.engine.keyspace.term(shard);
@@ -247,7 +258,7 @@ fn read_as_earlier(
     let Some(Ok(command @ Command::Many(many @ Many::ReadStreams { .. }))) = &parsed else {
         return false;
     };
-    if !has_result(ctx.node, ctx.db, many, keys) {
+    if !has_result(&ctx.node.engine, ctx.db, many, keys) {
         return false;
     }
     let (mut interpreter, reply) = ctx.interpreter();
@@ -275,7 +286,13 @@ fn enqueue(ctx: &mut Context<'_, '_, '_>, many: &Many<'_>, waiter: Waiter) {
             ctx.node.loans.await_element(lender, remote);
         }
     } else {
-        note_consumer(ctx.node, waiter.ticket, many, waiter.args.args());
+        note_consumer(
+            &ctx.node.engine,
+            &mut ctx.node.waiting,
+            waiter.ticket,
+            many,
+            waiter.args.args(),
+        );
     }
     ctx.node.waiting.blocked.queues.add(waiter);
     ctx.node.update_recording();
@@ -397,14 +414,14 @@ pub fn on_waiting(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
 }
 
 /// Whether a client waits for an element. Its input is read meanwhile: only that shows that it has left.
-pub fn is_waiting(node: &Node, conn: ConnId) -> bool {
-    let command = node.waiting.blocked.commands.get(&conn);
+pub fn is_waiting(waiting: &Waiting, conn: ConnId) -> bool {
+    let command = waiting.blocked.commands.get(&conn);
     command.is_some_and(|it| it.state.is_waiting())
 }
 
 /// The element that a client of this node was to get is not removed after all, unless the outcome `is_unknown`.
-pub fn wait_again(node: &mut Node, conn: ConnId, is_unknown: bool) {
-    let blocked = &mut node.waiting.blocked;
+pub fn wait_again(waiting: &mut Waiting, conn: ConnId, is_unknown: bool) {
+    let blocked = &mut waiting.blocked;
     if let Some(command) = blocked.commands.get_mut(&conn) {
         command.on_attempt_lost();
         command.may_be_served |= is_unknown;

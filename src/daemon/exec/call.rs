@@ -11,8 +11,8 @@ use crate::command::spec::CommandSpec;
 use crate::node::Node;
 use crate::node::auth::login::Login;
 use crate::node::context::Context;
-use crate::node::peers::frames;
 use crate::node::peers::messages::ScriptCall;
+use crate::node::peers::{Cluster, frames};
 use crate::script::library::NO_WRITES;
 use crate::script::{Program, Scripts, shebang};
 use crate::wire::request::{Args, OwnedArgs};
@@ -92,7 +92,7 @@ impl Call<'_> {
         let rules: Vec<String> = self.users.iter().map(|user| user.text()).collect();
         let (program, epoch) = match &self.program {
             Program::Script(hash) => (node.scripts.text(hash).unwrap_or_default(), None),
-            Program::Function(name) => (name.as_bytes(), Some(epoch(node))),
+            Program::Function(name) => (name.as_bytes(), Some(epoch(&node.cluster))),
         };
         ScriptCall {
             spec: self.spec,
@@ -102,7 +102,7 @@ impl Call<'_> {
             is_cached: self.is_cached,
             is_confined: epoch.is_some()
                 && node.engine.owners().shards() > 1
-                && confinement::holds(node, &self.program),
+                && confinement::holds(&node.scripts, &self.program),
             user: self.users.first().map_or("", |user| &user.name).into(),
             rules: rules.join("\n").into(),
             keys: self.keys,
@@ -257,16 +257,15 @@ pub fn of_node<'c>(
     })
 }
 
-fn epoch(node: &Node) -> u64 {
-    let map = node.cluster.peers().and_then(|peers| peers.map.as_ref());
+fn epoch(cluster: &Cluster) -> u64 {
+    let map = cluster.peers().and_then(|peers| peers.map.as_ref());
     map.map_or(0, |map| map.epoch)
 }
 
 /// Whether a forwarded call needs a library of a later map than this node has.
-pub fn lacks_library(node: &Node, call: &ScriptCall<'_>) -> bool {
-    call.epoch.is_some_and(|sent| sent > epoch(node))
-        && (node.scripts.functions.get(call.program).is_none()
-            || breaks_verdict(&node.scripts, call))
+pub fn lacks_library(scripts: &Scripts, cluster: &Cluster, call: &ScriptCall<'_>) -> bool {
+    call.epoch.is_some_and(|sent| sent > epoch(cluster))
+        && (scripts.functions.get(call.program).is_none() || breaks_verdict(scripts, call))
 }
 
 /// Whether the sender of a call has another version of its function, which unlike this one is confined.

@@ -164,7 +164,7 @@ pub fn execute_part(
     if spec.is(flag::WRITE) {
         ctx.abort = admit::limit_error(ctx, Space::of(spec)).map(Cow::Borrowed);
     } else if matches!(spec.id, CommandId::Publish | CommandId::Spublish) {
-        ctx.abort = admit::message_error(ctx.node).map(Cow::Borrowed);
+        ctx.abort = admit::message_error(&ctx.node.listeners, &ctx.node.memory).map(Cow::Borrowed);
     }
     flow
 }

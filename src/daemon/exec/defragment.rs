@@ -5,8 +5,8 @@
 
 use crate::machine::allocator;
 use crate::machine::fragmentation::Mover;
-use crate::node::Node;
 use crate::node::shortage::DefragmentPass;
+use crate::node::{Config, Memory, Node};
 use crate::reactor::app::Cx;
 use crate::reactor::timer::Nanos;
 use crate::store::defragment::DefragmentCursor;
@@ -24,19 +24,19 @@ const REPEAT_NANOS_MIN: Nanos = 1_000_000_000;
 const REPEAT_NANOS_MAX: Nanos = 3_600_000_000_000;
 
 /// The unused bytes that are worth a pass; `None` if the node has none now.
-fn threshold(node: &Node) -> Option<usize> {
-    let divisor = match node.memory.account.is_near_limit() {
+fn threshold(memory: &Memory, config: &Config) -> Option<usize> {
+    let divisor = match memory.account.is_near_limit() {
         true => SHORT_UNUSED_DIVISOR,
-        false if node.config.options.memory.defragments => UNUSED_DIVISOR,
+        false if config.options.memory.defragments => UNUSED_DIVISOR,
         false => return None,
     };
     Some(UNUSED_BYTES_MIN.max(allocator::requested_bytes() / divisor))
 }
 
 /// Whether a pass is running, or about to begin because of new unused bytes.
-pub(super) fn is_pending(node: &Node) -> bool {
-    node.memory.defragmentation.pass.is_some()
-        || threshold(node).is_some_and(|it| node.memory.movable_bytes() > it)
+pub(super) fn is_pending(memory: &Memory, config: &Config) -> bool {
+    memory.defragmentation.pass.is_some()
+        || threshold(memory, config).is_some_and(|it| memory.movable_bytes() > it)
 }
 
 /// At the end of each turn: begins or continues a pass.
@@ -54,7 +54,9 @@ pub fn advance(cx: &mut Cx<'_, Node>) {
 }
 
 fn begin(node: &mut Node, now: Nanos) {
-    let Some(threshold) = threshold(node).filter(|_| !node.engine.is_loading()) else {
+    let Some(threshold) =
+        threshold(&node.memory, &node.config).filter(|_| !node.engine.is_loading())
+    else {
         return;
     };
     let has_grown = node.memory.movable_bytes() > threshold;
@@ -74,15 +76,15 @@ fn begin(node: &mut Node, now: Nanos) {
         cursor: DefragmentCursor::default(),
     });
     if state.pass.is_none() {
-        end(node, now);
+        end(&mut node.memory, now);
     }
 }
 
-fn end(node: &mut Node, now: Nanos) {
-    node.memory.account.measure();
-    let state = &mut node.memory.defragmentation;
+fn end(memory: &mut Memory, now: Nanos) {
+    memory.account.measure();
+    let state = &mut memory.defragmentation;
     state.pass = None;
-    state.unmoved_bytes = node.memory.account.unused_bytes();
+    state.unmoved_bytes = memory.account.unused_bytes();
     state.next_at = now + state.repeat_nanos;
 }
 
@@ -111,7 +113,7 @@ fn run_slice(cx: &mut Cx<'_, Node>) {
     state.moved += moved;
     state.next_at = now + PAUSE_NANOS;
     if is_complete {
-        end(node, now);
+        end(&mut node.memory, now);
     }
     // The turn after the last slice resumes the writes that have waited.
     let pause = if is_urgent { 0 } else { PAUSE_NANOS };

@@ -19,12 +19,12 @@ use super::sizes::Limits;
 use crate::command::spec::CommandSpec;
 use crate::features::eviction;
 use crate::features::search::long_documents::WORDS_DO_NOT_FIT;
-use crate::node::Node;
 use crate::node::clients::ticket::REPEATED;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::messages::Attempt;
 use crate::node::shortage::{Demand, RoomWait, WAIT_NANOS_MAX};
 use crate::node::waits::Reason;
+use crate::node::{Memory, Node};
 use crate::reactor::timer::Nanos;
 use crate::store::working::Refused;
 use crate::wire::reply::{NO_MEMORY_LEFT, Reply, encoded};
@@ -36,15 +36,15 @@ const DEMAND_NANOS: Nanos = 100_000_000;
 const GROWTH_DIVISOR: usize = 4;
 
 /// The room with which the node can spare so many bytes.
-fn room_for(node: &Node, spare_bytes: usize) -> usize {
-    let account = &node.memory.account;
+fn room_for(memory: &Memory, spare_bytes: usize) -> usize {
+    let account = &memory.account;
     spare_bytes.saturating_add_signed(account.room() - account.spare())
 }
 
 /// The bytes of keys that demands leave: those that the policy may not evict, and half of the space for the others. So
 /// one client does not evict the hot keys of all. `None`: the node is no cache.
 fn key_bytes_min(node: &Node) -> Option<usize> {
-    let kept = kept_bytes(node).filter(|_| is_cache(node))?;
+    let kept = kept_bytes(&node.memory, &node.config).filter(|_| is_cache(node))?;
     let evictable = eviction::ranking(node)?.evictable_bytes();
     let lasting = node.engine.keyspace.dataset_bytes() - evictable;
     Some(lasting.max(kept + lasting / 2))
@@ -62,7 +62,7 @@ fn spare_bytes_max(node: &Node) -> usize {
 fn demand(node: &mut Node, spare_bytes: usize, now: Nanos) {
     let earlier = node.memory.hard_limit.demand;
     node.memory.hard_limit.demand = Demand {
-        bytes: room_for(node, spare_bytes).max(earlier.at(now)),
+        bytes: room_for(&node.memory, spare_bytes).max(earlier.at(now)),
         key_bytes_min: match earlier.at(now) {
             0 => key_bytes_min(node).unwrap_or(usize::MAX),
             _ => earlier.key_bytes_min,
@@ -73,8 +73,8 @@ fn demand(node: &mut Node, spare_bytes: usize, now: Nanos) {
 
 /// How long a write waits for so many spare bytes. Evictions follow the memory of this node; the other nodes report
 /// theirs soon afterwards.
-fn wait_nanos_max(node: &Node, spare_bytes: usize) -> Nanos {
-    match spare_bytes > node.memory.account.spare_bytes() {
+fn wait_nanos_max(memory: &Memory, spare_bytes: usize) -> Nanos {
+    match spare_bytes > memory.account.spare_bytes() {
         true => WAIT_NANOS_MAX,
         false => SETTLE_NANOS,
     }
@@ -115,7 +115,7 @@ pub fn demand_room(ctx: &mut Context<'_, '_, '_>, missing: Range<usize>, further
         Some(wait) if bytes * COPIES > Limits::of(node).spare_of_others() => {
             now - wait.since <= WAIT_NANOS_MAX
         }
-        Some(wait) => now - wait.since <= wait_nanos_max(node, copies),
+        Some(wait) => now - wait.since <= wait_nanos_max(&node.memory, copies),
         None => copies <= spare_bytes_max(node),
     };
     if waits {
@@ -177,7 +177,7 @@ pub(super) fn wait(ctx: &mut Context<'_, '_, '_>) -> Option<Flow> {
     let node = &mut *ctx.node;
     let RoomWait { bytes, since } = node.waiting.requests.carried.get(&requester)?.room?;
     let spare = (node.memory.account.spare_bytes()).min(Limits::of(node).spare_of_others());
-    if bytes > spare && now - since <= wait_nanos_max(node, bytes) {
+    if bytes > spare && now - since <= wait_nanos_max(&node.memory, bytes) {
         demand(node, bytes, now);
         return Some(Flow::Waits(Reason::Room));
     }

@@ -16,11 +16,11 @@ use crate::command::modules::{ModuleCall, json};
 use crate::command::op::{Action, Op};
 use crate::command::spec::CommandSpec;
 use crate::engine::keyspace::View;
-use crate::node::Node;
 use crate::node::context::{self, Context, Flow};
 use crate::node::documents::{Finished, Job};
 use crate::node::tasks::Task;
 use crate::node::waits::Reason;
+use crate::node::{Node, Waiting};
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 use crate::store::modules::Rejection;
@@ -233,8 +233,8 @@ fn finish(
 }
 
 /// Drops the results of requests that have not run again, for example during `CLIENT PAUSE`.
-pub(crate) fn expire(node: &mut Node, net: &mut Net<'_, Node>) {
-    for carried in node.waiting.requests.carried.values_mut() {
+pub(crate) fn expire(waiting: &mut Waiting, net: &mut Net<'_, Node>) {
+    for carried in waiting.requests.carried.values_mut() {
         if let Some(job) = carried.document.take_if(|it| it.expires_at <= net.now()) {
             net.defer_to_thread(move || drop(job), |_, ()| {});
         }

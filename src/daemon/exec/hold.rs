@@ -11,6 +11,7 @@ use crate::node::context::Context;
 use crate::node::pubsub::notifications;
 use crate::node::pubsub::tracking::Writer;
 use crate::order::outcome::{Failure, Outcome};
+use crate::wire::reply::Reply;
 
 use super::once;
 
@@ -106,7 +107,7 @@ pub(super) fn end(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>) {
         && let Some(shard) = unit.shard
         && !can_write(ctx, shard)
     {
-        once::note_unlogged(ctx.node, ctx.request.id, ctx.request.ticket);
+        once::note_unlogged(&mut ctx.node.cluster, ctx.request.id, ctx.request.ticket);
     }
     if unit.flags & RETRY != 0 {
         once::commit_reply(ctx, unit.shard.unwrap_or(0));
@@ -177,7 +178,8 @@ fn hold(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>, shard: u16) {
         None => (ctx.new_ticket(unit.command, shard), true),
     };
     (ticket.db, ticket.flags) = (unit.db, ticket.flags | unit.flags);
-    let details = (unit.again.is_some() || ctx.reply.has_shared()).then(|| details(ctx, unit));
+    let details =
+        (unit.again.is_some() || ctx.reply.has_shared()).then(|| details(&mut ctx.reply, unit));
     let (node, outcome) = (&mut *ctx.node, ctx.outcome);
     let again = details.as_ref().and_then(|details| details.again.as_ref());
     let (reply, notices) = (
@@ -241,8 +243,8 @@ fn hold(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>, shard: u16) {
     (ctx.is_held, ctx.outcome) = (true, Outcome::Executed);
 }
 
-fn details(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>) -> Box<Details> {
-    let shared = ctx.reply.take_shared().into_iter();
+fn details(reply: &mut Reply<'_>, unit: &Running<'_>) -> Box<Details> {
+    let shared = reply.take_shared().into_iter();
     Box::new(Details {
         again: unit.again.map(|copy| copy()),
         shared: shared

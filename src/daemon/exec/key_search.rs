@@ -14,11 +14,11 @@ use super::admit::{self, Needs};
 use super::tasks;
 use crate::command::id::CommandId;
 use crate::engine::key_search::KeySearch;
-use crate::node::Node;
 use crate::node::clients::answer;
 use crate::node::clients::ticket::Ticket;
 use crate::node::context::{Context, Flow};
 use crate::node::tasks::StopFlag;
+use crate::node::{Engine, Node};
 use crate::reactor::app::Cx;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
@@ -40,7 +40,7 @@ pub(super) fn start(ctx: &mut Context<'_, '_, '_>, ticket: Ticket, stop: StopFla
 }
 
 fn continue_task(cx: &mut Cx<'_, Node>, ticket: Ticket, stop: StopFlag, id: u64) {
-    if !stop.is_set() && !advance(cx.app, cx.net.now(), id) {
+    if !stop.is_set() && !advance(&mut cx.app.engine, cx.net.now(), id) {
         (cx.net).call_later(Duration::ZERO, move |cx| {
             continue_task(cx, ticket, stop, id);
         });
@@ -56,13 +56,13 @@ fn continue_task(cx: &mut Cx<'_, Node>, ticket: Ticket, stop: StopFlag, id: u64)
 }
 
 /// Runs the next slice of a search. Returns true if it is complete, or does not exist.
-fn advance(node: &mut Node, now: Nanos, id: u64) -> bool {
-    let at_ms = node.engine.at_ms();
-    let Some(search) = node.engine.key_searches.get_mut(&id) else {
+fn advance(engine: &mut Engine, now: Nanos, id: u64) -> bool {
+    let at_ms = engine.at_ms();
+    let Some(search) = engine.key_searches.get_mut(&id) else {
         return true;
     };
     search.used_at = now;
-    search.advance(&mut node.engine.keyspace, at_ms)
+    search.advance(&mut engine.keyspace, at_ms)
 }
 
 /// FIND, on the leader of a shard.
@@ -84,8 +84,8 @@ pub fn find(ctx: &mut Context<'_, '_, '_>, shard: u16, id: u64, pattern: &[u8]) 
         )
     };
     engine.key_searches.entry(key).or_insert_with(new);
-    if advance(ctx.node, ctx.net.now(), key) {
-        put_state(ctx.node, shard, key, &mut ctx.reply);
+    if advance(&mut ctx.node.engine, ctx.net.now(), key) {
+        put_state(&ctx.node.engine, shard, key, &mut ctx.reply);
         return Flow::Continue;
     }
     let ticket = ctx.reserve_reply(CommandId::Repl, shard);
@@ -94,12 +94,12 @@ pub fn find(ctx: &mut Context<'_, '_, '_>, shard: u16, id: u64, pattern: &[u8]) 
 }
 
 fn continue_find(cx: &mut Cx<'_, Node>, ticket: Ticket, key: u64) {
-    if !advance(cx.app, cx.net.now(), key) {
+    if !advance(&mut cx.app.engine, cx.net.now(), key) {
         (cx.net).call_later(Duration::ZERO, move |cx| continue_find(cx, ticket, key));
         return;
     }
     let reply = encoded(ticket.format, |reply| {
-        put_state(cx.app, ticket.shard, key, reply);
+        put_state(&cx.app.engine, ticket.shard, key, reply);
     });
     answer::deliver_long(cx, &ticket, reply);
 }
@@ -110,15 +110,15 @@ fn key_of(id: u64, shard: u16) -> u64 {
 }
 
 /// The reply to FIND.
-fn put_state(node: &Node, shard: u16, key: u64, reply: &mut Reply<'_>) {
+fn put_state(engine: &Engine, shard: u16, key: u64, reply: &mut Reply<'_>) {
     // A repeated FIND may outlast the FOUND of its search.
-    let Some(search) = node.engine.key_searches.get(&key) else {
+    let Some(search) = engine.key_searches.get(&key) else {
         return reply.nil();
     };
     if let Some(text) = search.failure() {
         return reply.error(text);
     }
-    let locks = node.engine.keyspace.ledger(shard).committed().locks();
+    let locks = engine.keyspace.ledger(shard).committed().locks();
     reply.array(2);
     reply.int(search.version().cast_signed());
     reply.int((!locks.is_empty()).into());

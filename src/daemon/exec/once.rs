@@ -9,11 +9,12 @@ use crate::command::session::{RequestId, decode_numbers};
 use crate::command::spec::{CommandSpec, flag};
 use crate::engine::keyspace::View;
 use crate::engine::keyspace::replicas::Keeping;
-use crate::node::Node;
 use crate::node::clients::held::Notice;
 use crate::node::clients::ticket::{Origin, Ticket};
 use crate::node::context::Context;
+use crate::node::peers::Cluster;
 use crate::node::peers::frames::{self, Response};
+use crate::node::{Engine, Node};
 use crate::order::outcome::{Failure, Outcome, Refusal};
 use crate::store::sessions::session::{Found, NOTE};
 use crate::wire::reply::encoded;
@@ -61,8 +62,8 @@ pub fn is_fenced(node: &Node, shard: u16, id: Option<RequestId>, guard: RequestI
 }
 
 /// Whether a request has a reply that only this leader knows.
-pub fn is_unlogged(node: &Node, shard: u16, id: RequestId) -> bool {
-    let sessions = node.engine.keyspace.shard(shard).store().sessions();
+pub fn is_unlogged(engine: &Engine, shard: u16, id: RequestId) -> bool {
+    let sessions = engine.keyspace.shard(shard).store().sessions();
     sessions.is_unlogged(id)
 }
 
@@ -170,17 +171,16 @@ fn overtaken_error_in(
     let id = ctx.request.id?;
     let sessions = ctx.node.engine.keyspace.shard(shard).store().sessions();
     // After CLIENT ACK LEADER, any write may have ended without a logged reply.
-    let may_have_ended = ctx.request.acks_on_leader || may_have_ended(ctx.node, shard, id);
+    let may_have_ended = ctx.request.acks_on_leader || may_have_ended(&ctx.node.engine, shard, id);
     (may_have_ended && sessions.is_overtaken(id, &pipeline)).then_some(OVERTAKEN)
 }
 
 /// Whether a request without a kept reply has to count as ended if a later one has a reply in a shard. If keys have
 /// just moved, the two may have had different shards: only a [mark](crate::node::peers::unlogged) shows that.
-pub(crate) fn may_have_ended(node: &Node, shard: u16, id: RequestId) -> bool {
-    let at_ms = node.engine.at_ms();
-    let sessions = node.engine.keyspace.shard(shard).store().sessions();
-    let has_moved = node
-        .engine
+pub(crate) fn may_have_ended(engine: &Engine, shard: u16, id: RequestId) -> bool {
+    let at_ms = engine.at_ms();
+    let sessions = engine.keyspace.shard(shard).store().sessions();
+    let has_moved = engine
         .owners()
         .layout()
         .is_some_and(|it| it.is_recent(at_ms));
@@ -197,11 +197,8 @@ pub(super) fn is_followed(ctx: &Context<'_, '_, '_>, shard: u16) -> bool {
 /// Notes that a request ends without a reply in the log, if a balancer may repeat it. If another node has forwarded it
 /// with this ticket, that node is notified: it may send the later requests to another leader.
 #[cold]
-pub fn note_unlogged(node: &mut Node, id: Option<RequestId>, ticket: Option<Ticket>) {
-    let (Some(id), Some(peers)) = (
-        id.filter(|it| it.is_of_balancer()),
-        node.cluster.peers_mut(),
-    ) else {
+pub fn note_unlogged(cluster: &mut Cluster, id: Option<RequestId>, ticket: Option<Ticket>) {
+    let (Some(id), Some(peers)) = (id.filter(|it| it.is_of_balancer()), cluster.peers_mut()) else {
         return;
     };
     (peers.unlogged).add(peers.ticks, id.session, id.number..id.number + 1);
@@ -212,16 +209,13 @@ pub fn note_unlogged(node: &mut Node, id: Option<RequestId>, ticket: Option<Tick
 
 /// Before a request runs on the leader of a shard: marks the [unlogged](note_unlogged) requests of its sender there.
 #[inline]
-pub fn mark_unlogged(node: &mut Node, shard: u16, id: RequestId) {
-    let numbers = node
-        .cluster
-        .peers()
-        .and_then(|it| it.unlogged.of(id.session));
+pub fn mark_unlogged(engine: &mut Engine, cluster: &Cluster, shard: u16, id: RequestId) {
+    let numbers = cluster.peers().and_then(|it| it.unlogged.of(id.session));
     if let Some(numbers) = numbers
-        && node.engine.keyspace.can_execute(shard)
+        && engine.keyspace.can_execute(shard)
     {
-        let at_ms = node.engine.at_ms();
-        let sessions = node.engine.keyspace.shard_mut(shard).sessions_mut();
+        let at_ms = engine.at_ms();
+        let sessions = engine.keyspace.shard_mut(shard).sessions_mut();
         sessions.mark_ended(id.session, numbers, at_ms);
     }
 }
@@ -296,7 +290,7 @@ pub fn commit_reply(ctx: &mut Context<'_, '_, '_>, shard: u16) {
     let is_unlogged = ctx
         .request
         .id
-        .is_some_and(|id| is_unlogged(ctx.node, shard, id));
+        .is_some_and(|id| is_unlogged(&ctx.node.engine, shard, id));
     if is_unlogged && ctx.node.lifecycle.stopping.accepts_writes() {
         let engine = &mut ctx.node.engine;
         engine.keyspace.confirm(shard, engine.at_ms());

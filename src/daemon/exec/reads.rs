@@ -83,7 +83,13 @@ pub fn report(ctx: &mut Context<'_, '_, '_>, keys: Option<Args<'_>>) {
     }) = ctx.request.ticket
     else {
         let number = ctx.request.ticket.map(|ticket| ticket.number);
-        return invalidation::on_script(ctx.node, ctx.conn, number, keys);
+        return invalidation::on_script(
+            &mut ctx.node.clients,
+            &mut ctx.node.listeners,
+            ctx.conn,
+            number,
+            keys,
+        );
     };
     if let Some(peers) = ctx.node.cluster.peers_mut() {
         let keys = keys.map(frames::encode_args).unwrap_or_default();

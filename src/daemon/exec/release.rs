@@ -11,6 +11,7 @@ use crate::node::clients::held::{Held, HeldReply};
 use crate::node::clients::ticket::{ACK_ON_LEADER, ANSWERED, CLOSES};
 use crate::node::context::Context;
 use crate::node::pubsub::{invalidation, notifications};
+use crate::node::stats::metrics::Metrics;
 use crate::order::outcome::Outcome::Executed;
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
@@ -30,7 +31,7 @@ pub fn release(
         notifications::invalidate(cx.app, &held.notices);
         invalidation::send(cx.app, &mut cx.net);
     } else {
-        report_lost(cx.app, &held.replies);
+        report_lost(&mut cx.app.metrics, &held.replies);
     }
     if outcome == Outcome::NoSpace {
         notifications::break_watches(cx.app, |_, _| true);
@@ -98,11 +99,11 @@ pub fn acknowledge(cx: &mut Cx<'_, Node>) {
 }
 
 /// Reports writes that were acknowledged by the leader only and may be lost.
-fn report_lost(node: &mut Node, replies: &[HeldReply]) {
+fn report_lost(metrics: &mut Metrics, replies: &[HeldReply]) {
     let answered = replies.iter().filter(|reply| reply.ticket.has(ANSWERED));
     let count: u64 = answered.map(|reply| u64::from(reply.count)).sum();
     if count > 0 {
-        node.metrics.stats.leader_acked_lost += count;
+        metrics.stats.leader_acked_lost += count;
         log::warn!(
             "{count} writes that only this node had acknowledged (CLIENT ACK LEADER) may be lost"
         );

@@ -6,13 +6,13 @@ use crate::command::id::CommandId;
 use crate::command::spec::{CommandSpec, flag};
 use crate::command::table;
 use crate::engine::keyspace::{DbKey, View};
-use crate::node::Node;
 use crate::node::clients::answer;
 use crate::node::clients::held::Again;
 use crate::node::clients::ticket::{ACK_ON_LEADER, BLOCKING, CLOSES, READ, RETRY, Ticket};
 use crate::node::clients::transaction::{LeaderTerm, Watcher};
 use crate::node::context::{Context, Flow};
 use crate::node::peers::messages::Attempt;
+use crate::node::{Engine, Listeners, Node};
 use crate::order::outcome::Failure;
 use crate::reactor::net::Net;
 
@@ -77,7 +77,7 @@ impl Plan<'_> {
     pub(super) fn is_withdrawn(&self, ctx: &Context<'_, '_, '_>) -> bool {
         let watched = self.watched.zip(self.place.shard());
         ctx.request.attempt == Attempt::Withdraw
-            || watched.is_some_and(|it| is_watch_broken(ctx.node, it))
+            || watched.is_some_and(|it| is_watch_broken(&ctx.node.engine, &ctx.node.listeners, it))
     }
 
     /// What its reads see.
@@ -171,20 +171,20 @@ pub fn resume(
 }
 
 /// The term in which this node leads a shard.
-pub fn leader_term(node: &Node, shard: u16) -> LeaderTerm {
-    let term = node.engine.keyspace.term(shard);
+pub fn leader_term(engine: &Engine, shard: u16) -> LeaderTerm {
+    let term = engine.keyspace.term(shard);
     LeaderTerm { shard, term }
 }
 
 /// Whether one of so many keys that a client watches in a shard has changed.
 pub(crate) fn is_watch_broken(
-    node: &Node,
+    engine: &Engine,
+    listeners: &Listeners,
     ((watcher, count), shard): ((Watcher, usize), u16),
 ) -> bool {
-    let has_expired = |key: &DbKey, until_ms| node.engine.has_expired(key, until_ms);
-    let expected = (leader_term(node, shard), count);
-    !node
-        .listeners
+    let has_expired = |key: &DbKey, until_ms| engine.has_expired(key, until_ms);
+    let expected = (leader_term(engine, shard), count);
+    !listeners
         .watches
         .is_unbroken(watcher, expected, has_expired)
 }

@@ -13,10 +13,10 @@
 use super::defragment;
 use crate::features::eviction;
 use crate::machine::account::reserve_of;
-use crate::node::Node;
 use crate::node::clients::client_memory::UNREAD_BYTES_MIN;
-use crate::node::peers::Peers;
 use crate::node::peers::condition::Shortage;
+use crate::node::peers::{Cluster, Peers};
+use crate::node::{Config, Memory, Node};
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 
@@ -27,15 +27,16 @@ const KEPT_DIVISOR: usize = 2;
 pub(super) const SETTLE_NANOS: Nanos = 500_000_000;
 
 /// The bytes of keys that the hard limit does not evict; `None` if it evicts no keys at all.
-pub(super) fn kept_bytes(node: &Node) -> Option<usize> {
-    let (limit, of_process) = (&node.config.options.memory, node.memory.account.bytes_max());
+pub(super) fn kept_bytes(memory: &Memory, config: &Config) -> Option<usize> {
+    let (limit, of_process) = (&config.options.memory, memory.account.bytes_max());
     let lower = limit.bytes_max.min(of_process - reserve_of(of_process));
     (limit.bytes_max > 0 && limit.eviction.is_some()).then_some(lower / KEPT_DIVISOR)
 }
 
 /// Whether the node is a cache with keys to evict. If they keep their part, it waits for the other memory to pass.
 pub(super) fn is_cache(node: &Node) -> bool {
-    kept_bytes(node).is_some() && eviction::has_evictable_keys(node)
+    kept_bytes(&node.memory, &node.config).is_some()
+        && eviction::has_evictable_keys(&node.engine, &node.config)
 }
 
 /// Whether evictions, spills or the end of unread replies can give the reserve back.
@@ -66,9 +67,8 @@ pub(crate) fn freed_soon(node: &Node) -> usize {
 
 /// The shards of which no majority of the replicas has memory.
 #[inline]
-fn shards_without_memory(node: &Node) -> impl Iterator<Item = u16> {
-    let shortages = node
-        .cluster
+fn shards_without_memory(cluster: &Cluster) -> impl Iterator<Item = u16> {
+    let shortages = cluster
         .peers()
         .into_iter()
         .flat_map(|it| &it.conditions.shortages);
@@ -88,11 +88,12 @@ pub fn awaits_room(node: &Node, shard: u16) -> bool {
 fn expects_room(node: &Node, shard: u16) -> bool {
     let state = &node.memory.hard_limit;
     if node.memory.account.room() < 0 {
-        return !state.own.is_overdue && (can_make_room(node) || defragment::is_pending(node));
+        return !state.own.is_overdue
+            && (can_make_room(node) || defragment::is_pending(&node.memory, &node.config));
     }
     // The other replicas have the same policy and the same keys. The own condition counts until the next tick.
     let was_short = |peers: &Peers| peers.conditions.own.lacks_memory;
-    shards_without_memory(node).any(|it| it == shard)
+    shards_without_memory(&node.cluster).any(|it| it == shard)
         && !state.of_replicas.is_overdue
         && (frees_keys(node) || node.cluster.peers().is_some_and(was_short))
 }
@@ -102,7 +103,7 @@ fn expects_room(node: &Node, shard: u16) -> bool {
 pub fn watch(node: &mut Node, net: &Net<'_, Node>) {
     let now = net.now();
     let is_short = node.memory.account.room() < 0;
-    let are_replicas_short = shards_without_memory(node).next().is_some();
+    let are_replicas_short = shards_without_memory(&node.cluster).next().is_some();
     let state = &mut node.memory.hard_limit;
     state.unsent_bytes = net.unsent_bytes();
     if std::mem::take(&mut state.is_awaited) {
@@ -110,7 +111,7 @@ pub fn watch(node: &mut Node, net: &Net<'_, Node>) {
     }
     state.own.update(is_short, now);
     state.of_replicas.update(are_replicas_short, now);
-    let Some(kept) = kept_bytes(node) else {
+    let Some(kept) = kept_bytes(&node.memory, &node.config) else {
         node.memory.hard_limit.key_bytes_max = None;
         return;
     };

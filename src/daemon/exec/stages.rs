@@ -143,7 +143,7 @@ fn find_place(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, to: Destination) -
     }
     let route = route::route(ctx, unit, to);
     if let (Some(id), &Route::Here(Place::Leader(shard))) = (ctx.request.id, &route) {
-        once::mark_unlogged(ctx.node, shard, id);
+        once::mark_unlogged(&mut ctx.node.engine, &ctx.node.cluster, shard, id);
     }
     route
 }

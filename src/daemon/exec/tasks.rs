@@ -21,13 +21,13 @@
 
 use crate::command::spec::CommandSpec;
 use crate::command::table;
-use crate::node::Node;
 use crate::node::clients::answer;
 use crate::node::clients::ticket::{Requester, Ticket};
 use crate::node::context::Context;
 use crate::node::stats::recording;
 use crate::node::stats::slowlog::LogType;
 use crate::node::tasks::{Pool, Queued, StopFlag, Task};
+use crate::node::{Node, Waiting};
 use crate::reactor::app::Cx;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
@@ -80,13 +80,13 @@ pub fn account(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>
 
 /// Runs `work` on a thread of a pool, which must [have one](crate::node::tasks::Tasks::has_thread).
 pub fn spawn<T: Send + 'static>(
-    node: &mut Node,
+    waiting: &mut Waiting,
     net: &mut Net<'_, Node>,
     pool: Pool,
     work: impl FnOnce() -> T + Send + 'static,
     then: impl FnOnce(&mut Cx<'_, Node>, T) + 'static,
 ) {
-    let tasks = &mut node.waiting.tasks;
+    let tasks = &mut waiting.tasks;
     assert!(tasks.has_thread(pool, false), "work waits for its thread");
     let trials = usize::from(tasks.is_next_trial(pool));
     let busy = &mut tasks.busy[pool as usize];
@@ -133,15 +133,21 @@ fn queued<W: Work>(stop: StopFlag, mut work: W, then: Then<W>) -> Queued<Node> {
         }
         let is_trial = node.waiting.tasks.is_next_trial(Pool::Values);
         let run = move || (work.run(is_trial), work);
-        spawn(node, net, Pool::Values, run, move |cx, ran| match ran {
-            (Some(output), work) => then(cx, work, output),
-            (None, work) => {
-                assert!(is_trial, "only a trial is cut short");
-                let mut again = queued(own, work, then);
-                again.is_long = true;
-                cx.app.waiting.tasks.queue.push_back(again);
-            }
-        });
+        spawn(
+            &mut node.waiting,
+            net,
+            Pool::Values,
+            run,
+            move |cx, ran| match ran {
+                (Some(output), work) => then(cx, work, output),
+                (None, work) => {
+                    assert!(is_trial, "only a trial is cut short");
+                    let mut again = queued(own, work, then);
+                    again.is_long = true;
+                    cx.app.waiting.tasks.queue.push_back(again);
+                }
+            },
+        );
     };
     Queued {
         stop,

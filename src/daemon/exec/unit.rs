@@ -409,7 +409,13 @@ fn execute_parts(ctx: &mut Context<'_, '_, '_>, parts: &[Part<'_>], handle: Hand
             CommandId::ClientTracking | CommandId::ClientCaching
         );
         if has_new_mode {
-            invalidation::on_command(ctx.node, ctx.conn, spec, args);
+            invalidation::on_command(
+                &mut ctx.node.clients,
+                &mut ctx.node.listeners,
+                ctx.conn,
+                spec,
+                args,
+            );
         }
         ctx.permit.clone_from(&part.permit);
         let step = part.parse(ctx);
@@ -440,7 +446,7 @@ fn run_watch(
     };
     stages::execute(ctx, &plan, |ctx, _| {
         let (node, db) = (&mut *ctx.node, ctx.db);
-        let leader_term = run::leader_term(node, shard);
+        let leader_term = run::leader_term(&node.engine, shard);
         for key in keys.iter() {
             // The key has just moved away. Its watch is missing, so EXEC returns nil.
             if node.cluster.is_some() && node.engine.owners().of_key(key) != shard {

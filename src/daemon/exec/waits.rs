@@ -3,9 +3,9 @@
 use super::admit::{awaits_memory, has_lease, is_lease_overdue};
 use super::overload::is_overloaded;
 use crate::features::tiering::values;
-use crate::node::Node;
 use crate::node::clients::ticket::Requester;
 use crate::node::waits::Reason;
+use crate::node::{Node, Waiting};
 use crate::reactor::net::Net;
 
 /// Whether the sessions that wait for a reason can be admitted, or have to be routed again.
@@ -15,7 +15,9 @@ fn is_over(node: &mut Node, net: &Net<'_, Node>, reason: Reason) -> bool {
     match reason {
         Reason::Log(shard) => is_lost(node, shard) || node.engine.keyspace.can_execute(shard),
         Reason::Lease(shard) => {
-            is_lost(node, shard) || has_lease(node, net, shard) || is_lease_overdue(node, shard)
+            is_lost(node, shard)
+                || has_lease(node, net, shard)
+                || is_lease_overdue(&node.waiting, shard)
         }
         Reason::Commit => !is_overloaded(node),
         Reason::Memory(shard) => !awaits_memory(node, shard),
@@ -34,7 +36,7 @@ fn is_over(node: &mut Node, net: &Net<'_, Node>, reason: Reason) -> bool {
 #[inline]
 pub fn resume(node: &mut Node, net: &mut Net<'_, Node>) -> bool {
     if std::mem::take(&mut node.engine.cold_reads.has_progress) {
-        values::wake(node, net);
+        values::wake(&mut node.waiting, &mut node.tiering, net);
     }
     !node.waiting.requests.queues.is_empty() && resume_queues(node, net)
 }
@@ -62,8 +64,8 @@ fn resume_queues(node: &mut Node, net: &mut Net<'_, Node>) -> bool {
 
 /// A request that may have waited has its reply, or has been passed on.
 #[cold]
-pub fn end(node: &mut Node, net: &mut Net<'_, Node>, requester: Requester) {
-    let carried = node.waiting.requests.end(requester, net.now());
+pub fn end(waiting: &mut Waiting, net: &mut Net<'_, Node>, requester: Requester) {
+    let carried = waiting.requests.end(requester, net.now());
     // The task stops here. Only a result may take long to free.
     if let Some(result) = carried.and_then(|it| it.document?.result) {
         net.defer_to_thread(move || drop(result), |_, ()| {});

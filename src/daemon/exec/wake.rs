@@ -8,11 +8,13 @@ use crate::command::data::{Command, Many};
 use crate::command::op::ValueType;
 use crate::command::{parse, resolve, table};
 use crate::engine::keyspace::DbKey;
-use crate::node::Node;
 use crate::node::clients::answer;
 use crate::node::clients::blocked::{Ending, Interest, Serving, State, Waiter};
+use crate::node::clients::client::Clients;
 use crate::node::clients::ticket::Ticket;
+use crate::node::peers::Cluster;
 use crate::node::peers::frames::Response;
+use crate::node::{Engine, Node, Waiting};
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
@@ -43,7 +45,7 @@ pub fn serve(node: &mut Node, net: &mut Net<'_, Node>, handle: Handle) {
         }
         for interest in interests {
             let mut after = 0;
-            while is_ready(node, &key, &interest)
+            while is_ready(&node.engine, &key, &interest)
                 && let Some((number, waiter)) =
                     node.waiting.blocked.queues.next(&key, &interest, after)
             {
@@ -52,12 +54,17 @@ pub fn serve(node: &mut Node, net: &mut Net<'_, Node>, handle: Handle) {
                 // A client that borrows takes the element later, which makes the key ready for the next one.
                 let is_last = matches!(waiter.serving, Serving::Borrowing(_))
                     && interest != Interest::Entries;
-                if access::is_locked(node, shard, table::spec(command), waiter.args.args()) {
+                if access::is_locked(
+                    &node.engine,
+                    shard,
+                    table::spec(command),
+                    waiter.args.args(),
+                ) {
                     node.loans.note_unserved();
                 } else if interest != Interest::Entries
                     || waiter
                         .command(node.engine.time())
-                        .is_some_and(|it| has_entries(node, &it, &key))
+                        .is_some_and(|it| has_entries(&node.engine, &it, &key))
                 {
                     serve_waiter(node, net, number, handle);
                 }
@@ -85,7 +92,7 @@ fn touch_consumer(node: &mut Node, net: &mut Net<'_, Node>, ticket: &Ticket, arg
     let parsed = parse::data(table::spec(command), args, node.engine.time(), db);
     if let Some(Ok(Command::Many(Many::ReadGroup(read)))) = parsed
         && blocking::can_write(node, shard)
-        && !access::is_locked(node, shard, table::spec(command), args)
+        && !access::is_locked(&node.engine, shard, table::spec(command), args)
     {
         run::resume(node, net, Ticket::of_node(command, db, shard), |ctx| {
             run::effect(ctx, command, shard, |ctx| {
@@ -95,27 +102,29 @@ fn touch_consumer(node: &mut Node, net: &mut Net<'_, Node>, ticket: &Ticket, arg
     }
 }
 
-fn lookup<'n>(node: &'n Node, (db, key): &DbKey, kind: ValueType) -> Option<StoredKey<'n>> {
-    let stored = node.engine.keyspace.lookup(*db, key, node.engine.at_ms());
+fn lookup<'n>(engine: &'n Engine, (db, key): &DbKey, kind: ValueType) -> Option<StoredKey<'n>> {
+    let stored = engine.keyspace.lookup(*db, key, engine.at_ms());
     stored.filter(|it| it.value_type() == kind)
 }
 
 /// Whether the next client with this interest in a key may get a reply. XREADGROUP fails if its stream is gone.
-fn is_ready(node: &Node, key: &DbKey, interest: &Interest) -> bool {
+fn is_ready(engine: &Engine, key: &DbKey, interest: &Interest) -> bool {
     match interest {
-        Interest::List => lookup(node, key, ValueType::List).is_some(),
-        Interest::SortedSet => lookup(node, key, ValueType::SortedSet).is_some(),
-        Interest::Entries => lookup(node, key, ValueType::Stream).is_some(),
-        Interest::Group(group, claim_ms) => lookup(node, key, ValueType::Stream).is_none_or(|it| {
-            stream_groups::has_result(it.read(), group, *claim_ms, node.engine.at_ms())
-        }),
+        Interest::List => lookup(engine, key, ValueType::List).is_some(),
+        Interest::SortedSet => lookup(engine, key, ValueType::SortedSet).is_some(),
+        Interest::Entries => lookup(engine, key, ValueType::Stream).is_some(),
+        Interest::Group(group, claim_ms) => {
+            lookup(engine, key, ValueType::Stream).is_none_or(|it| {
+                stream_groups::has_result(it.read(), group, *claim_ms, engine.at_ms())
+            })
+        }
     }
 }
 
 /// Whether a stream has entries that a client of XREAD does not know.
-fn has_entries(node: &Node, command: &Command<'_>, key: &DbKey) -> bool {
+fn has_entries(engine: &Engine, command: &Command<'_>, key: &DbKey) -> bool {
     let (Command::Many(Many::ReadStreams { keys, after, .. }), Some(stored)) =
-        (command, lookup(node, key, ValueType::Stream))
+        (command, lookup(engine, key, ValueType::Stream))
     else {
         return false;
     };
@@ -123,19 +132,19 @@ fn has_entries(node: &Node, command: &Command<'_>, key: &DbKey) -> bool {
     streams.any(|(name, after)| *name == *key.1 && stream::has_news(stored.read(), *after))
 }
 
-fn parse_blocking<'a>(node: &Node, db: u8, args: Args<'a>) -> Option<Command<'a>> {
+fn parse_blocking<'a>(engine: &Engine, db: u8, args: Args<'a>) -> Option<Command<'a>> {
     let spec = resolve::command(args).filter(|spec| spec.takes(args.len()))?;
-    parse::data(spec, args, node.engine.time(), db)?.ok()
+    parse::data(spec, args, engine.time(), db)?.ok()
 }
 
 /// The keys in this shard of which one must exist before a blocking command gets a reply. Empty: that is not necessary.
-pub(crate) fn needed_keys(node: &Node, shard: u16, db: u8, args: Args<'_>) -> Vec<Box<[u8]>> {
-    match parse_blocking(node, db, args) {
+pub(crate) fn needed_keys(engine: &Engine, shard: u16, db: u8, args: Args<'_>) -> Vec<Box<[u8]>> {
+    match parse_blocking(engine, db, args) {
         // It fails when its stream is deleted.
         Some(Command::Many(Many::ReadGroup(_)) | Command::One(_)) | None => Vec::new(),
         Some(Command::Many(many)) => {
             let keys = blocking::awaited(&many).into_iter().flat_map(|it| it.1);
-            keys.filter(|key| node.engine.owners().of_key(key) == shard)
+            keys.filter(|key| engine.owners().of_key(key) == shard)
                 .map(Into::into)
                 .collect()
         }
@@ -143,44 +152,44 @@ pub(crate) fn needed_keys(node: &Node, shard: u16, db: u8, args: Args<'_>) -> Ve
 }
 
 /// Whether a blocking command would get a reply from one of its keys in this shard that is not lent.
-pub(crate) fn can_serve(node: &Node, shard: u16, db: u8, args: Args<'_>) -> bool {
-    let Some(command @ Command::Many(many)) = &parse_blocking(node, db, args) else {
+pub(crate) fn can_serve(engine: &Engine, shard: u16, db: u8, args: Args<'_>) -> bool {
+    let Some(command @ Command::Many(many)) = &parse_blocking(engine, db, args) else {
         return false;
     };
-    let keyspace = &node.engine.keyspace;
+    let keyspace = &engine.keyspace;
     blocking::awaited(many).is_some_and(|(_, keys, interest)| {
         let free = keys.into_iter().filter(|key| {
             keyspace.shard_of(key) == shard && !keyspace.ledger(shard).latest().is_locked(key)
         });
         free.map(|key| (db, key.into())).any(|key| {
-            is_ready(node, &key, &interest)
-                && (interest != Interest::Entries || has_entries(node, command, &key))
+            is_ready(engine, &key, &interest)
+                && (interest != Interest::Entries || has_entries(engine, command, &key))
         })
     })
 }
 
 /// Whether the command of a client may be executed now.
-fn may_serve(node: &Node, now: Nanos, waiter: &Waiter) -> bool {
+fn may_serve(engine: &Engine, clients: &Clients, now: Nanos, waiter: &Waiter) -> bool {
     match waiter.serving {
         Serving::Always => true,
         Serving::InTerm(term) => {
-            let link = node.clients.get(waiter.ticket.conn);
+            let link = clients.get(waiter.ticket.conn);
             link.is_some_and(|link| now.saturating_sub(link.connection.active) < SILENCE_NANOS_MAX)
-                && term == node.engine.keyspace.term(waiter.ticket.shard)
+                && term == engine.keyspace.term(waiter.ticket.shard)
         }
         Serving::Borrowing(_) => false,
     }
 }
 
 /// Lets the node of a client send its command again.
-pub(crate) fn notify(node: &mut Node, now: Nanos, waiter: Waiter) {
+pub(crate) fn notify(waiting: &mut Waiting, cluster: &mut Cluster, now: Nanos, waiter: Waiter) {
     answer::respond(
-        node,
+        cluster,
         waiter.ticket.conn,
         waiter.ticket.number,
         Response::Ready,
     );
-    node.waiting.blocked.queues.keep_notified(waiter, now);
+    waiting.blocked.queues.keep_notified(waiter, now);
 }
 
 /// Runs the command of a waiting client.
@@ -189,8 +198,8 @@ fn serve_waiter(node: &mut Node, net: &mut Net<'_, Node>, number: u64, handle: H
         return;
     };
     let ticket = waiter.ticket;
-    if !may_serve(node, net.now(), &waiter) {
-        return notify(node, net.now(), waiter);
+    if !may_serve(&node.engine, &node.clients, net.now(), &waiter) {
+        return notify(&mut node.waiting, &mut node.cluster, net.now(), waiter);
     }
     if net.is_disconnecting_of(ticket.conn) && blocking::end(node, net, ticket.conn, Ending::Left) {
         return;
@@ -201,7 +210,7 @@ fn serve_waiter(node: &mut Node, net: &mut Net<'_, Node>, number: u64, handle: H
     // One unit may have filled several of its keys, and others may have another type meanwhile.
     if let Command::Many(Many::PopFirst { keys, .. }) = &mut command {
         let first = (keys.iter())
-            .position(|name| is_ready(node, &(ticket.db, name.into()), &waiter.interest));
+            .position(|name| is_ready(&node.engine, &(ticket.db, name.into()), &waiter.interest));
         *keys = keys.skip(first.unwrap_or(0)).take(1);
     }
     if let Some(command) = node.waiting.blocked.commands.get_mut(&ticket.conn) {
@@ -252,7 +261,7 @@ pub fn tick(node: &mut Node, net: &mut Net<'_, Node>) {
         let waiter = node.waiting.blocked.queues.take(number);
         waiter
             .into_iter()
-            .for_each(|waiter| notify(node, now, waiter));
+            .for_each(|waiter| notify(&mut node.waiting, &mut node.cluster, now, waiter));
     }
     node.update_recording();
 }
@@ -278,7 +287,7 @@ pub fn on_moved(node: &mut Node, now: Nanos) {
                 command.args = waiter.args;
                 blocked.due.push(waiter.ticket.conn);
             }
-            None => notify(node, now, waiter),
+            None => notify(&mut node.waiting, &mut node.cluster, now, waiter),
         }
     }
 }

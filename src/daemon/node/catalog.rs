@@ -19,7 +19,7 @@ use crate::config::{Options, ignored_settings};
 use crate::node::catalog::state::CatalogState;
 use crate::reactor::net::Net;
 use crate::script::functions::Functions;
-use crate::script::library;
+use crate::script::{Scripts, library};
 use crate::topology::map::Map;
 use crate::topology::plan;
 use crate::wire::request::Args;
@@ -97,13 +97,13 @@ pub fn changed(
 /// # Errors
 /// The reply if the change cannot be made.
 pub fn changed_map(
-    node: &mut Node,
+    scripts: &mut Scripts,
     map: &Map,
     command: CommandId,
     args: Args<'_>,
 ) -> Result<Map, String> {
     let current = map.catalog.clone().with_own_tables();
-    let next = changed(&mut node.scripts.functions, current, command, args)?;
+    let next = changed(&mut scripts.functions, current, command, args)?;
     plan::with_catalog(map, next).map_err(|reason| format!("ERR {reason}"))
 }
 

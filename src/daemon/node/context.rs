@@ -416,7 +416,13 @@ impl<'c, 'n, 'o> Context<'c, 'n, 'o> {
             return output::push(self.node, self.net, conn, bytes);
         }
         let unsent = self.reply.len() + self.pushed.len();
-        if !output::accepts_push(self.node, self.net, conn, unsent) {
+        if !output::accepts_push(
+            &self.node.clients,
+            &self.node.config,
+            self.net,
+            conn,
+            unsent,
+        ) {
             return;
         }
         if self.in_transaction {

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::Node;
 use super::clients::message::{Message, TaskResult};
+use super::{Engine, Node, Waiting};
 use crate::engine::readers::{Consumer, Converter, Delivery, ReaderId};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
@@ -110,8 +110,8 @@ pub struct Dump {
 ///
 /// # Errors
 /// The reply to the client.
-pub fn check_replicas(node: &Node) -> Result<(), String> {
-    let keyspace = &node.engine.keyspace;
+pub fn check_replicas(engine: &Engine) -> Result<(), String> {
+    let keyspace = &engine.keyspace;
     // A replica that knows no leader may be far behind, and a new one is empty until it has received a snapshot.
     let is_unfit = |&shard: &u16| {
         let is_empty = !keyspace.is_leader(shard) && keyspace.applied(shard) == 0;
@@ -126,9 +126,9 @@ pub fn check_replicas(node: &Node) -> Result<(), String> {
 }
 
 /// Whether no other snapshot is being taken.
-pub fn can_begin(node: &Node) -> bool {
-    let keyspace = &node.engine.keyspace;
-    node.waiting.dump.is_none()
+pub fn can_begin(engine: &Engine, waiting: &Waiting) -> bool {
+    let keyspace = &engine.keyspace;
+    waiting.dump.is_none()
         && !(0..keyspace.count()).any(|shard| keyspace.is_snapshotting(shard, Taker::Saver))
 }
 
@@ -137,7 +137,7 @@ pub fn can_begin(node: &Node) -> bool {
 /// # Errors
 /// The reply to the client.
 pub fn begin_snapshots(node: &mut Node, conn: ConnId) -> Result<(), String> {
-    check_replicas(node)?;
+    check_replicas(&node.engine)?;
     let keyspace = &node.engine.keyspace;
     let steps = |shard| keyspace.ledger(shard).committed().steps();
     if (0..node.engine.owners().shards()).any(|it| steps(it) != steps(0)) {
@@ -179,9 +179,9 @@ pub fn begin_snapshots(node: &mut Node, conn: ConnId) -> Result<(), String> {
 }
 
 /// Ends the snapshots for a client, if it has any.
-pub fn cancel(node: &mut Node, conn: ConnId) {
-    if let Some(dump) = node.waiting.dump.take_if(|it| it.conn == conn) {
-        node.engine.cancel_reader(dump.reader);
+pub fn cancel(engine: &mut Engine, waiting: &mut Waiting, conn: ConnId) {
+    if let Some(dump) = waiting.dump.take_if(|it| it.conn == conn) {
+        engine.cancel_reader(dump.reader);
     }
 }
 
@@ -248,7 +248,7 @@ fn advance(cx: &mut Cx<'_, Node>, reader: ReaderId) {
     };
     let conn = dump.conn;
     if cx.app.clients.get(conn).is_none() {
-        return cancel(cx.app, conn);
+        return cancel(&mut cx.app.engine, &mut cx.app.waiting, conn);
     }
     if cx.net.now().saturating_sub(dump.written_at) > STALL_NANOS_MAX {
         return disconnect(cx, conn, "it has read nothing for 30 s");
@@ -278,7 +278,7 @@ fn advance(cx: &mut Cx<'_, Node>, reader: ReaderId) {
 
 /// Closes the client: an error cannot follow a part of the file.
 fn disconnect(cx: &mut Cx<'_, Node>, conn: ConnId, reason: &str) {
-    cancel(cx.app, conn);
+    cancel(&mut cx.app.engine, &mut cx.app.waiting, conn);
     if let Some(client) = cx.app.clients.get(conn) {
         log::warn!(
             "closing client {} during SYNC: {reason}",

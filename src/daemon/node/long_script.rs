@@ -16,8 +16,8 @@ use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 use crate::script::{Program, Scripts};
 
-use super::Node;
 use super::peers::ScriptKind;
+use super::{Node, Waiting};
 use state::LongScript;
 
 /// Run time from which a script is announced to other nodes, and the time between two announcements.
@@ -74,7 +74,7 @@ impl<'s> ScriptTimer<'s> {
         let threshold = options.reply_threshold;
         let serves_clients = threshold.is_some_and(|it| u128::from(elapsed) >= it.as_nanos());
         if serves_clients || elapsed >= LONG_NANOS {
-            publish(node, self, started, serves_clients);
+            publish(&mut node.waiting, self, started, serves_clients);
             announce(node, net, now);
             // The counts of those clients stand, also if the script is undone.
             node.metrics.end_run(now);
@@ -98,13 +98,13 @@ impl<'s> ScriptTimer<'s> {
 }
 
 /// Makes the script visible to nested turns.
-fn publish(node: &mut Node, timer: &ScriptTimer<'_>, started: Nanos, serves_clients: bool) {
+fn publish(waiting: &mut Waiting, timer: &ScriptTimer<'_>, started: Nanos, serves_clients: bool) {
     let (kind, name) = match timer.program {
         Program::Script(hash) => (ScriptKind::Script, hash),
         Program::Function(name) => (ScriptKind::Function, name),
     };
     let functions = &timer.scripts.functions;
-    let script = node.waiting.script.get_or_insert_with(|| LongScript {
+    let script = waiting.script.get_or_insert_with(|| LongScript {
         started,
         kind,
         name: name.clone(),
@@ -161,8 +161,8 @@ fn is_served(node: &Node, conn: ConnId) -> bool {
 }
 
 /// Kills the script with this id, if it is still running.
-pub fn kill(node: &mut Node, id: Nanos) {
-    if let Some(script) = node.waiting.script.as_mut().filter(|it| it.started == id) {
+pub fn kill(waiting: &mut Waiting, id: Nanos) {
+    if let Some(script) = waiting.script.as_mut().filter(|it| it.started == id) {
         script.is_killed = true;
     }
 }

@@ -12,9 +12,9 @@ use crate::store::memory::prefetch::Step;
 use crate::wire::reply::ReplyFormat;
 use crate::wire::request::{Limits, Parser, Progress, parse_short};
 
-use super::Node;
 use super::context::Context;
 use super::peers::frames;
+use super::{Config, Engine};
 
 /// This number of keys fits into the processor's cache: parsing twice would only cost time.
 const KEYS_IN_CACHE: usize = 10_000;
@@ -68,8 +68,8 @@ pub fn prefetch_requests(ctx: &mut Context<'_, '_, '_>, input: &[u8]) -> usize {
 
 /// Prefetches for the forwarded commands at the start of `frame`. Returns how many of its bytes are left when to call
 /// it again.
-pub fn prefetch_forwarded(node: &Node, frame: &[u8]) -> usize {
-    let keyspace = &node.engine.keyspace;
+pub fn prefetch_forwarded(engine: &Engine, frame: &[u8]) -> usize {
+    let keyspace = &engine.keyspace;
     if keyspace.len() < KEYS_IN_CACHE {
         return 0;
     }
@@ -87,12 +87,17 @@ pub fn prefetch_forwarded(node: &Node, frame: &[u8]) -> usize {
 }
 
 /// Prefetches for up to [`KEYS_MAX`] requests, if each has a key as its first argument.
-pub fn prefetch_texts<'t>(node: &Node, db: u8, texts: impl ExactSizeIterator<Item = &'t [u8]>) {
-    let keyspace = &node.engine.keyspace;
+pub fn prefetch_texts<'t>(
+    engine: &Engine,
+    config: &Config,
+    db: u8,
+    texts: impl ExactSizeIterator<Item = &'t [u8]>,
+) {
+    let keyspace = &engine.keyspace;
     if texts.len() < 2 || keyspace.len() < KEYS_IN_CACHE {
         return;
     }
-    let limits = Limits::trusted(node.config.options.argument_bytes_max);
+    let limits = Limits::trusted(config.options.argument_bytes_max);
     let mut keys = Gathered::new(keyspace);
     for text in texts {
         parse_short(text, &limits, |number, range| {

@@ -17,15 +17,16 @@ pub mod tracking;
 use std::collections::BTreeSet;
 
 use crate::command::id::CommandId;
+use crate::node::clients::client::Clients;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
 use crate::topology::map::NodeId;
 use crate::wire::reply::{Reply, ReplyFormat};
 use crate::wire::request::Args;
 
-use super::Node;
 use super::clients::client::Client;
 use super::context::Context;
+use super::{Listeners, Node};
 
 /// The error of a longer pattern than [`PATTERN_BYTES_MAX`](crate::config::PATTERN_BYTES_MAX).
 pub const PATTERN_TOO_LONG: &str = "ERR pattern is longer than 1024 bytes";
@@ -38,27 +39,35 @@ pub fn publish(
     channel: &[u8],
     message: &[u8],
 ) -> usize {
-    let mut receivers = permitted_receivers(ctx.node, channel);
+    let mut receivers = permitted_receivers(&ctx.node.clients, &ctx.node.listeners, channel);
     receivers.retain(|(conn, _)| ctx.node.listeners.cuts.admits(*conn, origin));
     send(ctx, &receivers, b"message", [channel, message])
 }
 
 /// The subscribers on this node that may get the messages of a channel, each with the pattern that matched.
-fn permitted_receivers(node: &Node, channel: &[u8]) -> Vec<(ConnId, Option<Box<[u8]>>)> {
-    let mut receivers = node.listeners.pubsub.receivers(channel);
+fn permitted_receivers(
+    clients: &Clients,
+    listeners: &Listeners,
+    channel: &[u8],
+) -> Vec<(ConnId, Option<Box<[u8]>>)> {
+    let mut receivers = listeners.pubsub.receivers(channel);
     // A client of Sentinel may have subscribed without a password.
     let is_known = |it: &Client| it.connection.login.is_authenticated;
-    receivers.retain(|(conn, pattern)| {
-        pattern.is_none() || node.clients.get(*conn).is_some_and(is_known)
-    });
+    receivers
+        .retain(|(conn, pattern)| pattern.is_none() || clients.get(*conn).is_some_and(is_known));
     receivers
 }
 
 /// The clients of this node that PUBLISH or SPUBLISH on a channel would reach.
-pub fn subscribers_of(node: &Node, command: CommandId, channel: &[u8]) -> BTreeSet<ConnId> {
+pub fn subscribers_of(
+    clients: &Clients,
+    listeners: &Listeners,
+    command: CommandId,
+    channel: &[u8],
+) -> BTreeSet<ConnId> {
     let receivers = match command {
-        CommandId::Spublish => node.listeners.pubsub.shard_receivers(channel),
-        _ => permitted_receivers(node, channel),
+        CommandId::Spublish => listeners.pubsub.shard_receivers(channel),
+        _ => permitted_receivers(clients, listeners, channel),
     };
     receivers.into_iter().map(|(conn, _)| conn).collect()
 }

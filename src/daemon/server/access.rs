@@ -15,7 +15,7 @@ use crate::node::auth::lockout::{LoginKind, Rejection};
 use crate::node::auth::login::Login;
 use crate::node::auth::logins::end_login_with_token;
 use crate::node::auth::passwords::{self, cache::Id};
-use crate::node::auth::users::{Denied, may_receive};
+use crate::node::auth::users::{Access, Denied, may_receive};
 use crate::node::clients::transaction::Transaction;
 use crate::node::context::{Context, Flow};
 use crate::wire::request::{Args, OwnedArgs};
@@ -52,7 +52,7 @@ fn denial_in(
         if spec.is(flag::NO_AUTH) {
             return None;
         }
-        let is_open = sentinel::is_open(ctx.node, spec.id, args);
+        let is_open = sentinel::is_open(&ctx.node.config, spec.id, args);
         ctx.client().modes.is_sentinel_client |= is_open;
         return (!is_open).then(|| NO_AUTH.to_owned());
     }
@@ -99,7 +99,7 @@ fn note(
     let context = if is_queued { "multi" } else { "toplevel" };
     let denied = Denied::of(denial, spec, args, context, user);
     if add_to_log(ctx, denied.clone()) == 1 {
-        audit::denial(ctx, &denied);
+        audit::denial(ctx.client(), &denied);
     }
 }
 
@@ -134,7 +134,7 @@ pub fn authenticate(
     }
     let name = name.map(String::from_utf8_lossy);
     let user = name.as_deref().unwrap_or(DEFAULT);
-    let (has_token, access) = (is_token(ctx, password), &ctx.node.access);
+    let (has_token, access) = (is_token(&ctx.node.access, password), &ctx.node.access);
     // A token names its user itself, so another name does not make it new.
     let relogin = (kind != LoginKind::New).then(|| {
         access
@@ -207,8 +207,8 @@ fn reject(
 }
 
 /// Whether a password is a token for the keys of this node.
-pub fn is_token(ctx: &Context<'_, '_, '_>, password: &[u8]) -> bool {
-    ctx.node.access.token_keys.is_token(password)
+pub fn is_token(access: &Access, password: &[u8]) -> bool {
+    access.token_keys.is_token(password)
 }
 
 /// The login with a token. `name`: the user that the client has named.
@@ -276,8 +276,8 @@ pub fn log_out(ctx: &mut Context<'_, '_, '_>) {
 }
 
 /// Whether the default user accepts every password.
-pub fn is_default_user_open(ctx: &Context<'_, '_, '_>) -> bool {
-    let users = &ctx.node.access.users;
+pub fn is_default_user_open(access: &Access) -> bool {
+    let users = &access.users;
     users
         .get(DEFAULT)
         .map(Arc::clone)

@@ -19,6 +19,7 @@ use crate::command::parse;
 use crate::command::redaction::redact;
 use crate::command::spec::{CommandSpec, flag};
 use crate::node::auth::users::Denied;
+use crate::node::clients::client::Client;
 use crate::node::context::Context;
 use crate::node::stats::slowlog::shorten;
 use crate::wire::quote;
@@ -125,8 +126,8 @@ pub fn authentication(ctx: &mut Context<'_, '_, '_>, user: &str, is_accepted: bo
 }
 
 /// Logs a denied command.
-pub fn denial(ctx: &mut Context<'_, '_, '_>, denied: &Denied) {
-    let address = &ctx.client().connection.peer;
+pub fn denial(client: &Client, denied: &Denied) {
+    let address = &client.connection.peer;
     let (user, reason, object) = (&denied.user, denied.reason, quoted(&denied.object));
     log::warn!(target: TARGET, "audit: denied user={user} address={address} {reason}={object}");
 }

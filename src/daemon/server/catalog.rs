@@ -12,15 +12,17 @@ use crate::command::spec::CommandSpec;
 use crate::directory::catalog_file;
 use crate::node::catalog::admission::{self, Refusal};
 use crate::node::catalog::renewal;
+use crate::node::catalog::state::CatalogState;
 use crate::node::clients::message::{Message, TaskResult};
 use crate::node::clients::ticket::Ticket;
 use crate::node::context::{Context, Flow, LateReply};
 use crate::node::peers::frames;
 use crate::node::peers::missed::Caller;
-use crate::node::{Node, catalog};
+use crate::node::{Engine, Node, catalog};
 use crate::order::outcome::Failure;
 use crate::reactor::app::Cx;
 use crate::reactor::net::Net;
+use crate::script::Scripts;
 use crate::topology::map::META;
 use crate::wire::reply;
 use crate::wire::request::{Args, OwnedArgs};
@@ -64,7 +66,9 @@ pub(super) fn reject_change(ctx: &mut Context<'_, '_, '_>, what: &str) -> Option
         () if ctx.node.engine.is_loading() => ctx.fail(Failure::unavailable(
             "LOADING Marline is loading the dataset in memory",
         )),
-        () if ctx.node.cluster.is_some() && route::has_no_map(ctx.node) => bootstrap::refuse(ctx),
+        () if ctx.node.cluster.is_some() && route::has_no_map(&ctx.node.cluster) => {
+            bootstrap::refuse(ctx)
+        }
         () if let Some(text) = ctx.node.missed_by().map(Caller::error) => {
             ctx.fail(Failure::unavailable(&text))
         }
@@ -79,24 +83,36 @@ pub(super) fn change(ctx: &mut Context<'_, '_, '_>, command: CommandId, request:
     }
     if ctx.node.cluster.is_some() {
         let reply = ctx.reserve_reply(command, META);
-        cluster_catalog::request(ctx.node, ctx.net.now(), reply, request);
+        cluster_catalog::request(
+            &mut ctx.node.clients,
+            &mut ctx.node.cluster,
+            ctx.net.now(),
+            reply,
+            request,
+        );
         return Flow::Barrier;
     }
-    let next = match changed(ctx.node, request) {
+    let next = match changed(&ctx.node.catalog, &mut ctx.node.scripts, request) {
         Ok(next) => next,
         Err(text) => return ctx.error(&text),
     };
     let (conn, result) = (ctx.conn, catalog::result(command, request));
-    store(ctx.node, ctx.net, next, move |cx, error| {
-        let result = error.map_or(result, TaskResult::Error);
-        cx.net.post(conn, Message::Done(result));
-    });
+    store(
+        &ctx.node.engine,
+        &mut ctx.node.catalog,
+        ctx.net,
+        next,
+        move |cx, error| {
+            let result = error.map_or(result, TaskResult::Error);
+            cx.net.post(conn, Message::Done(result));
+        },
+    );
     Flow::Later(LateReply::WHEN_DONE)
 }
 
 /// Answers an `ACL DELUSER` that finds no user. It may repeat one whose outcome was unknown, so it waits like a change.
 pub(super) fn delete_no_user(ctx: &mut Context<'_, '_, '_>) -> Flow {
-    if !renewal::is_in_use(ctx.node) {
+    if !renewal::is_in_use(&ctx.node.catalog) {
         ctx.reply.int(0);
         return Flow::Continue;
     }
@@ -104,35 +120,35 @@ pub(super) fn delete_no_user(ctx: &mut Context<'_, '_, '_>) -> Flow {
         ctx.count(CommandId::AclDeluser);
         let client = ctx.reserve_reply(CommandId::AclDeluser, META);
         let reply = reply::encoded(client.format, |reply| reply.int(0));
-        renewal::confirm(ctx.node, client, reply);
+        renewal::confirm(&mut ctx.node.catalog, &ctx.node.cluster, client, reply);
         Flow::Barrier
     })
 }
 
 /// The catalog of a standalone node after a request.
-fn changed(node: &mut Node, request: Args<'_>) -> Result<Catalog, String> {
+fn changed(
+    catalog: &CatalogState,
+    scripts: &mut Scripts,
+    request: Args<'_>,
+) -> Result<Catalog, String> {
     let spec = resolve::command(request).expect("the node has built the request");
-    let latest = node.catalog.latest().clone();
-    catalog::changed(&mut node.scripts.functions, latest, spec.id, request)
+    let latest = catalog.latest().clone();
+    catalog::changed(&mut scripts.functions, latest, spec.id, request)
 }
 
 /// Writes and applies the catalog of a standalone node. Calls `then` with the reply if that has failed.
 fn store(
-    node: &mut Node,
+    engine: &Engine,
+    catalog: &mut CatalogState,
     net: &mut Net<'_, Node>,
     next: Catalog,
     then: impl FnOnce(&mut Cx<'_, Node>, Option<String>) + 'static,
 ) {
-    let is_changed = next != node.catalog.current || node.catalog.writing > 0;
-    let files = node
-        .engine
-        .snapshots
-        .files()
-        .filter(|_| is_changed)
-        .cloned();
-    node.catalog.proposed = next.clone();
-    node.catalog.writing += 1;
-    node.catalog.has_been_current = true;
+    let is_changed = next != catalog.current || catalog.writing > 0;
+    let files = engine.snapshots.files().filter(|_| is_changed).cloned();
+    catalog.proposed = next.clone();
+    catalog.writing += 1;
+    catalog.has_been_current = true;
     let write = move || {
         if let Some(files) = files {
             catalog_file::write(&files.disk, &mut (files.entropy)(), &next)?;
@@ -166,7 +182,7 @@ pub(super) fn on_standalone_start(cx: &mut Cx<'_, Node>) {
 
 /// Whether the settings can be stored now.
 fn stores_settings(node: &Node) -> bool {
-    let has_map = !node.is_clustered() || !route::has_no_map(node);
+    let has_map = !node.is_clustered() || !route::has_no_map(&node.cluster);
     has_map && !node.engine.is_loading()
 }
 
@@ -220,13 +236,25 @@ pub(super) fn store_deferred(node: &mut Node, net: &mut Net<'_, Node>) {
     node.catalog.is_storing_deferred = true;
     if node.cluster.is_some() {
         let reply = Ticket::of_node(CommandId::ConfigSet, 0, META);
-        return cluster_catalog::request(node, net.now(), reply, request.args());
+        return cluster_catalog::request(
+            &mut node.clients,
+            &mut node.cluster,
+            net.now(),
+            reply,
+            request.args(),
+        );
     }
-    match changed(node, request.args()) {
-        Ok(next) => store(node, net, next, move |cx, error| {
-            cx.app
-                .on_deferred_stored(error.is_none().then(|| request.args()));
-        }),
+    match changed(&node.catalog, &mut node.scripts, request.args()) {
+        Ok(next) => store(
+            &node.engine,
+            &mut node.catalog,
+            net,
+            next,
+            move |cx, error| {
+                cx.app
+                    .on_deferred_stored(error.is_none().then(|| request.args()));
+            },
+        ),
         Err(_) => node.on_deferred_stored(None),
     }
 }

@@ -1,7 +1,7 @@
 //! The certificates of a running node.
 
 use crate::config::{Options, TlsFiles};
-use crate::node::Node;
+use crate::node::{Lifecycle, Node};
 use crate::reactor::net::Net;
 use crate::tls::{self, Loaded};
 
@@ -30,9 +30,9 @@ pub fn load_changed(before: &Options, options: &Options) -> Result<Option<Loaded
 }
 
 /// Encrypts new connections with these certificates.
-pub fn apply(node: &mut Node, net: &mut Net<'_, Node>, loaded: Loaded) {
-    node.lifecycle.certificates = loaded.expiry;
-    node.lifecycle.certificate_hosts = loaded.hosts;
-    node.lifecycle.certificate_loads += 1;
+pub fn apply(lifecycle: &mut Lifecycle, net: &mut Net<'_, Node>, loaded: Loaded) {
+    lifecycle.certificates = loaded.expiry;
+    lifecycle.certificate_hosts = loaded.hosts;
+    lifecycle.certificate_loads += 1;
     net.set_tls(Some(loaded.config));
 }

@@ -158,7 +158,7 @@ fn run_for_balancer(
         }
         CommandId::ReplLost => run_lost(ctx, args, request_bytes),
         CommandId::ReplShare => multiplexed::serve(ctx, spec, args),
-        CommandId::ReplRaw if marks::are_on(ctx) => Some(marks::end(ctx)),
+        CommandId::ReplRaw if marks::are_on(ctx.client()) => Some(marks::end(ctx)),
         CommandId::ReplTakeover => takeover::begin(ctx, args),
         _ => None,
     }
@@ -252,10 +252,10 @@ fn reject_in_turn(
 #[cold]
 fn reject_while_loading(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec) -> Option<Flow> {
     let is_setting = spec.is(flag::LOADING);
-    let text = match (repair::pending(ctx.node), is_setting) {
+    let text = match (repair::pending(&ctx.node.cluster), is_setting) {
         (None, may_run) => (!may_run).then(|| LOADING.to_owned()),
         (Some(repair), true) if repair.knows_users => None,
-        (Some(_), _) => Some(repair::waiting_text(ctx.node)),
+        (Some(_), _) => Some(repair::waiting_text(&ctx.node.lifecycle)),
     }?;
     let flow = refuse(ctx, spec, Failure::unavailable(&text));
     // After a refused AUTH or SELECT, later commands would run as another user or in another database.
@@ -398,7 +398,8 @@ fn run_once(
     request_bytes: usize,
 ) -> Flow {
     if once.must_commit
-        && !(sessions::has_sessions(ctx.node) && ctx.client().pending.order.may_start())
+        && !(sessions::has_sessions(&ctx.node.engine, &ctx.node.cluster)
+            && ctx.client().pending.order.may_start())
     {
         // The commands that follow must not overtake this one, which the balancer sends to another node.
         return match ctx.client().pending.count {
@@ -416,10 +417,16 @@ fn run_once(
     }
     if ctx.outcome != Outcome::Executed {
         let command = resolve::command(command).map(|it| it.id);
-        answer::note_failure(ctx.node, ctx.conn, once.id, command);
+        answer::note_failure(
+            &ctx.node.clients,
+            &mut ctx.node.waiting,
+            ctx.conn,
+            once.id,
+            command,
+        );
         // Otherwise no later request of this connection starts.
         if !ctx.outcome.moves_client() && ctx.client().pending.order.may_start() {
-            note_unlogged(ctx.node, once.id, None);
+            note_unlogged(&mut ctx.node.cluster, once.id, None);
         }
     }
     if let Some(id) = once.id.filter(|_| !flow.is_retried()) {
@@ -610,7 +617,13 @@ fn run_with_modes(
     }
     let modes = ctx.client().modes;
     let before = ctx.reply.len();
-    invalidation::on_request(ctx.node, ctx.conn, spec, args);
+    invalidation::on_request(
+        &mut ctx.node.clients,
+        &mut ctx.node.listeners,
+        ctx.conn,
+        spec,
+        args,
+    );
     ctx.node.engine.keyspace.set_touching(!modes.no_touch);
     let flow = run(ctx, spec, args);
     ctx.node.engine.keyspace.set_touching(true);

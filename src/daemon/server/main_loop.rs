@@ -24,7 +24,7 @@ use crate::node::clients::message::{Message, TaskResult};
 use crate::node::clients::{answer, closing};
 use crate::node::pubsub::{invalidation, notifications, tail};
 use crate::node::sql::scan;
-use crate::node::{Node, Stopping, dump};
+use crate::node::{Config, Engine, Node, Stopping, dump};
 use crate::reactor::app::{App, Cx};
 use crate::reactor::timer::Nanos;
 use crate::shard::state::SOLE_REPLICA;
@@ -81,7 +81,7 @@ impl App for Node {
         if !cx.app.engine.is_loading() && crate::features::search::queue::advance(cx) {
             cluster::flush(cx);
         }
-        if serve::awaits_turn(cx.app) {
+        if serve::awaits_turn(&cx.app.cluster, &cx.app.loans) {
             cx.net.request_turn();
         }
         cx.app.watch_memory(&mut cx.net);
@@ -189,11 +189,13 @@ fn process(cx: &mut Cx<'_, Node>, event: Event<Held>) {
                 cx.app.engine.free_removed();
             }
         }
-        Event::Applied(entry) => tail::report(cx.app, &mut cx.net, &entry),
+        Event::Applied(entry) => {
+            tail::report(&cx.app.clients, &mut cx.app.listeners, &mut cx.net, &entry)
+        }
         Event::LayoutChanged => moves::on_layout(cx),
         Event::MapChanged => apply_map::on_meta_changed(cx),
         Event::SnapshotInstalled(shard) => {
-            snapshot_send::forget(cx.app, shard);
+            snapshot_send::forget(&mut cx.app.engine, &mut cx.app.cluster, shard);
             cx.app.evictions.on_loaded(shard, false);
         }
         Event::SnapshotsFinished(is_done) => {
@@ -215,17 +217,17 @@ fn process(cx: &mut Cx<'_, Node>, event: Event<Held>) {
 }
 
 /// Takes the number of shards that the directory has, unless it is empty and `--shards` names another one.
-fn take_shard_count(node: &mut Node, stored: u16, has_map: bool) {
-    let wanted = node.config.options.shards;
-    if !has_map && wanted != stored && node.config.values.is_given("shards") {
-        if node.engine.keyspace.replicas().next().is_none() {
+fn take_shard_count(engine: &Engine, config: &mut Config, stored: u16, has_map: bool) {
+    let wanted = config.options.shards;
+    if !has_map && wanted != stored && config.values.is_given("shards") {
+        if engine.keyspace.replicas().next().is_none() {
             return;
         }
         log::warn!(
             "shards is {stored} instead of {wanted}: the directory has replicas of a cluster"
         );
     }
-    node.config.set_shard_count(stored);
+    config.set_shard_count(stored);
 }
 
 fn saving_result(is_done: bool) -> TaskResult {
@@ -264,7 +266,7 @@ fn advance_stop(cx: &mut Cx<'_, Node>) {
     if let Stopping::HandingOver(since) = cx.app.lifecycle.stopping {
         let elapsed = cx.net.now() - since;
         let is_handing_over = leader_transfer::has_more(cx.app) && elapsed < HANDOVER_MAX;
-        if is_handing_over && redirect::is_enabled(cx.app) {
+        if is_handing_over && redirect::is_enabled(&cx.app.config) {
             cx.app.lifecycle.redirected_at = Some(cx.net.now());
         }
         let has_clients = || cx.app.clients.iter().any(|client| client.peer.is_none());
@@ -281,7 +283,7 @@ fn advance_stop(cx: &mut Cx<'_, Node>) {
             return;
         }
         cx.app.lifecycle.stopping = Stopping::Draining(cx.net.now());
-        while answer::uncork(cx.app, &mut cx.net) {}
+        while answer::uncork(&mut cx.app.clients, &mut cx.app.waiting, &mut cx.net) {}
     }
     if let Stopping::Draining(since) = cx.app.lifecycle.stopping
         && cx.net.now() - since < FORWARDED_MAX
@@ -317,7 +319,7 @@ fn disconnect_writers(cx: &mut Cx<'_, Node>) -> bool {
     let writers = cx.app.clients.iter().filter(has_errors);
     let writers: Vec<_> = writers.map(|client| client.conn).collect();
     for &conn in &writers {
-        if !closing::has_begun(cx.app, &cx.net, conn) {
+        if !closing::has_begun(&cx.app.clients, &cx.net, conn) {
             answer::disconnect(cx.app, &mut cx.net, conn);
         }
     }
@@ -354,7 +356,12 @@ fn on_loaded(cx: &mut Cx<'_, Node>, loaded: Loaded) {
         map,
         usage,
     } = loaded;
-    take_shard_count(cx.app, identity.shards, map.is_some());
+    take_shard_count(
+        &cx.app.engine,
+        &mut cx.app.config,
+        identity.shards,
+        map.is_some(),
+    );
     cx.app.lifecycle.name = identity.node;
     cx.app.access.admission.has_started_empty = cx.app.engine.keyspace.is_empty();
     for shard in (0..cx.app.engine.keyspace.count()).filter(|_| map.is_some()) {

@@ -42,9 +42,11 @@ use crate::config::{self, Options};
 use crate::directory::files::{Files, MAP};
 use crate::directory::{catalog_file, identity};
 use crate::exec::wake;
-use crate::node::Node;
+use crate::features::loans::state::Loans;
 use crate::node::clients::client_memory;
+use crate::node::peers::Cluster;
 use crate::node::pubsub::notifications;
+use crate::node::{Engine, Node};
 use crate::reactor::Reactor;
 use crate::reactor::app::Cx;
 use crate::reactor::backend::Backend;
@@ -187,12 +189,12 @@ fn tick(cx: &mut Cx<'_, Node>) {
     let policy = node.config.snapshot_policy();
     node.engine.tick(now, &policy);
     if ticks.is_multiple_of(buggify::size(Size::SweepRounds, 1) as u64) {
-        sweep(node, &mut cx.net, SWEEPS_PER_TICK);
+        sweep(&mut node.engine, &node.loans, &mut cx.net, SWEEPS_PER_TICK);
     }
     node.engine.free_removed();
     node.sample_indexes(ticks, TICKS_PER_SECOND);
     if ticks.is_multiple_of(TICKS_PER_SECOND) {
-        log_loading(node);
+        log_loading(&node.engine, &node.cluster);
         node.engine.record_time();
         node.engine.keyspace.expire_sessions(node.engine.at_ms());
         node.take_sample();
@@ -215,17 +217,17 @@ fn tick(cx: &mut Cx<'_, Node>) {
 }
 
 /// Sweeps so many shards for expired keys. If many keys expire at once, that takes several turns.
-fn sweep(node: &mut Node, net: &mut Net<'_, Node>, count: usize) {
+fn sweep(engine: &mut Engine, loans: &Loans, net: &mut Net<'_, Node>, count: usize) {
     // A unit that pauses `main` needs the same keys in its next run.
-    if node.loans.borrower.pausing().is_some() {
+    if loans.borrower.pausing().is_some() {
         return;
     }
     let end = net.clock() + SWEEP_NANOS;
     for left in (0..count).rev() {
-        node.engine.sweep();
+        engine.sweep();
         if left > 0 && net.clock() > end {
             net.call_later(Duration::ZERO, move |cx| {
-                sweep(cx.app, &mut cx.net, left);
+                sweep(&mut cx.app.engine, &cx.app.loans, &mut cx.net, left);
                 notifications::report_committed(cx.app, &mut cx.net);
             });
             return;
@@ -234,9 +236,9 @@ fn sweep(node: &mut Node, net: &mut Net<'_, Node>, count: usize) {
 }
 
 /// Logs the progress of loading.
-fn log_loading(node: &Node) {
-    let is_waiting = cluster::members::repair::pending(node).is_some();
-    if let Some(progress) = node.engine.loading_progress().filter(|_| !is_waiting) {
+fn log_loading(engine: &Engine, cluster: &Cluster) {
+    let is_waiting = cluster::members::repair::pending(cluster).is_some();
+    if let Some(progress) = engine.loading_progress().filter(|_| !is_waiting) {
         let keys = progress.keys.load(Ordering::Relaxed);
         log::info!("loading: {} %, {keys} keys", progress.percent());
     }

@@ -30,6 +30,7 @@ use crate::node::clients::ticket::{Origin, Ticket};
 use crate::node::context::{Context, Flow, Request};
 use crate::node::{Node, Scratch, prefetch};
 use crate::order::outcome::Outcome;
+use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
 use crate::wire::reply::ReplyFormat;
 use crate::wire::request::{Args, Limits, Parser, Progress};
@@ -105,7 +106,12 @@ pub(super) fn serve(
     let (mut ended, mut last_write) = (0, None::<LastWrite>);
     ctx.node.engine.keyspace.set_touching(!frame.modes.no_touch);
     for requests in requests.chunks(prefetch::KEYS_MAX) {
-        prefetch::prefetch_texts(ctx.node, frame.modes.db, requests.iter().map(|it| it.text));
+        prefetch::prefetch_texts(
+            &ctx.node.engine,
+            &ctx.node.config,
+            frame.modes.db,
+            requests.iter().map(|it| it.text),
+        );
         for request in requests {
             out.clear();
             let attempted = match last_write.filter(|it| it.guard == request.guard) {
@@ -156,7 +162,7 @@ fn is_undisturbed(node: &Node) -> bool {
         && node.waiting.pause.is_none()
         && node.listeners.monitors.is_empty()
         && node.lifecycle.stopping.accepts_writes()
-        && (node.cluster.is_none() || !route::has_no_map(node))
+        && (node.cluster.is_none() || !route::has_no_map(&node.cluster))
 }
 
 /// The command of a request, unless it has to be declined for its arguments or its user.
@@ -193,7 +199,7 @@ fn attempt(
     let reply = outer.node.reply(out, frame.modes.format, 2).sharing();
     let mut ctx = Context::new(outer.node, outer.net, reply, outer.conn);
     (ctx.db, ctx.shared_client) = (frame.modes.db, Some(request.client));
-    ctx.request = facts(&ctx, frame, request, spec);
+    ctx.request = facts(ctx.conn, frame, request, spec);
     ctx.request.follows_write = earlier.is_some();
     let flow = run(&mut ctx, request.shard, spec, args);
     let is_write = request.number > 0;
@@ -215,12 +221,7 @@ fn attempt(
 
 /// The facts of a request for the executor.
 #[inline]
-fn facts(
-    ctx: &Context<'_, '_, '_>,
-    frame: &Frame,
-    request: &SharedRequest<'_>,
-    spec: &CommandSpec,
-) -> Request {
+fn facts(conn: ConnId, frame: &Frame, request: &SharedRequest<'_>, spec: &CommandSpec) -> Request {
     let id = (request.number > 0).then_some(RequestId {
         session: frame.sessions.of_numbers | OF_BALANCER,
         number: request.number,
@@ -229,7 +230,7 @@ fn facts(
     Request {
         ticket: Some(Ticket {
             origin: Origin::Shared,
-            conn: ctx.conn,
+            conn,
             number: request.id,
             format: frame.modes.format,
             command: spec.id,
@@ -265,7 +266,7 @@ fn run(
     let unit = Unit::command(spec, args, &step);
     let is_valid = matches!(step, Step::Data(Ok(_)))
         && match ctx.request.id {
-            Some(_) => sessions::has_sessions(ctx.node),
+            Some(_) => sessions::has_sessions(&ctx.node.engine, &ctx.node.cluster),
             None => !unit.needs.may_write,
         };
     // The balancer keeps the reads of one shard in order only if it knows which ones those are.

@@ -266,7 +266,7 @@ impl Session {
             Ok(Progress::Telnet { consumed, refusal }) => {
                 if ctx.client().pending.count > 0 {
                     self.interjection = Some(Interjection::Telnet(refusal));
-                    self.drain(ctx);
+                    self.drain(ctx.client());
                 } else {
                     ctx.reply.raw(refusal);
                 }
@@ -314,7 +314,7 @@ impl Session {
             }
             Err(error) if ctx.client().pending.count > 0 => {
                 self.interjection = Some(Interjection::Error(error));
-                self.drain(ctx);
+                self.drain(ctx.client());
                 None
             }
             Err(error) => Some(self.reject(ctx, input, parser, error, is_lenient)),
@@ -326,7 +326,7 @@ impl Session {
     fn apply(&mut self, ctx: &mut Context<'_, '_, '_>, flow: Flow) -> bool {
         match flow {
             Flow::Continue | Flow::Pending => {}
-            Flow::Barrier | Flow::Drain => self.drain(ctx),
+            Flow::Barrier | Flow::Drain => self.drain(ctx.client()),
             Flow::Close => self.phase = Phase::Closing,
             Flow::Later(reply) => self.wait(ctx, reply),
             Flow::Waits(reason) => {
@@ -359,7 +359,11 @@ impl Session {
     #[inline]
     fn end_wait(&mut self, ctx: &mut Context<'_, '_, '_>) {
         if std::mem::take(&mut self.has_waited) {
-            waits::end(ctx.node, ctx.net, Requester::of_session(ctx.conn));
+            waits::end(
+                &mut ctx.node.waiting,
+                ctx.net,
+                Requester::of_session(ctx.conn),
+            );
         }
     }
 
@@ -385,9 +389,9 @@ impl Session {
     }
 
     /// Continues when all pending replies are sent.
-    fn drain(&mut self, ctx: &mut Context<'_, '_, '_>) {
+    fn drain(&mut self, client: &mut Client) {
         self.phase = Phase::Draining;
-        ctx.client().pending.notify_when_drained = true;
+        client.pending.notify_when_drained = true;
     }
 
     fn wait(&mut self, ctx: &mut Context<'_, '_, '_>, wait: LateReply) {
@@ -524,7 +528,7 @@ impl Session {
     fn close(&mut self, cx: &mut Cx<'_, Node>) {
         self.phase = Phase::Closing;
         let conn = cx.net.id();
-        closing::finish(cx.app, &mut cx.net, conn);
+        closing::finish(&mut cx.app.clients, &mut cx.net, conn);
     }
 
     /// Answers the kept requests with errors, and closes the connection unless further ones arrive soon.
@@ -548,7 +552,8 @@ impl Session {
                     }
                     Ok(Progress::Request { consumed }) => {
                         let args = parser.args(&rest[used..]);
-                        may_continue = closing::refuse(cx.app, &mut cx.net, conn, args);
+                        may_continue =
+                            closing::refuse(&mut cx.app.clients, &mut cx.net, conn, args);
                         used += consumed;
                     }
                     Err(_) => may_continue = false,
@@ -632,7 +637,7 @@ impl Protocol<Node> for Session {
             match self.phase {
                 Phase::Open => self.resume(cx),
                 Phase::Congested | Phase::Refusing(_) | Phase::Closing => {}
-                Phase::Draining if blocking::is_waiting(cx.app, cx.net.id()) => {}
+                Phase::Draining if blocking::is_waiting(&cx.app.waiting, cx.net.id()) => {}
                 // Its balancer acknowledges the failure only after the client has read the earlier replies.
                 Phase::Held if cx.app.waiting.failures.contains(cx.net.id()) => {}
                 Phase::Waiting(_) | Phase::Held | Phase::Draining if len > WAITING_BYTES_MAX => {
@@ -691,7 +696,7 @@ impl Protocol<Node> for Session {
             (Message::Drained, Phase::Open) if self.has_ended => self.end(cx),
             // An error has taken the place of this reply.
             (Message::Done(_) | Message::TimeReached, Phase::Waiting(_))
-                if closing::has_begun(cx.app, &cx.net, cx.net.id()) => {}
+                if closing::has_begun(&cx.app.clients, &cx.net, cx.net.id()) => {}
             (Message::Done(result), Phase::Waiting(_)) => {
                 self.cancel_timer(cx);
                 self.reply_with_result(cx, &result);
@@ -741,7 +746,7 @@ impl Protocol<Node> for Session {
             deferred::send_left(cx, conn);
         }
         blocking::end(cx.app, &mut cx.net, conn, Ending::Left);
-        notices::on_closed(cx.app, conn);
+        notices::on_closed(&cx.app.clients, &mut cx.app.cluster, conn);
         cluster::remove_session(cx, conn);
         queries::remove(cx, conn);
         cx.app.remove_client(conn, cx.net.now());

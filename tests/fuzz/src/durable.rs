@@ -249,7 +249,7 @@ fn start(seed: u8, passed_ms: u64, disks: &Disks) -> World {
     let segment_bytes = if seed & 32 != 0 { 16 << 10 } else { 1 << 10 };
     let node = Node::new(values, options, 1).with_files(disks.files(segment_bytes));
     let mut world = World::start_at(&SimNet::new(u64::from(seed), calm()), passed_ms, node);
-    let is_ready = |world: &mut World| !world.server.app().is_loading();
+    let is_ready = |world: &mut World| !world.server.app().engine.is_loading();
     let is_ready = world.run_within(PATIENCE, is_ready);
     let fatal = world.server.app().fatal();
     assert!(

@@ -131,7 +131,7 @@ fn loaded_shards(world: &World, node: usize) -> Vec<u16> {
         .into_iter()
         .flat_map(|it| it.engine.keyspace.replicas());
     let numbers = replicas
-        .filter(|it| !it.is_loading())
+        .filter(|it| !it.engine.is_loading())
         .map(marline::shard::Shard::number);
     // A move that was reversed before its first step leaves further shards, without keys and definitions.
     let count = world.layout().map_or(world.plan().shards, |it| it.shards);
@@ -223,7 +223,7 @@ fn definitions(world: &World) -> BTreeMap<Vec<String>, Vec<(usize, u16)>> {
 pub fn check_leaders(world: &mut World) {
     let readers = BTreeMap::from_iter(world.readers().map(|(node, shard)| (shard, node)));
     let main = readers.get(&MAIN).and_then(|it| world.node(*it));
-    let (shards, mut of_main) = (main.map_or(0, |it| it.owners().shards()), None);
+    let (shards, mut of_main) = (main.map_or(0, |it| it.engine.owners().shards()), None);
     for (&shard, &node) in readers.range(..shards) {
         let store = world
             .node_mut(node)
@@ -260,7 +260,7 @@ pub fn check_graphs(world: &mut World) {
         Vec::from_iter(world.members().into_iter().map(|it| {
             let node = world.node(it).unwrap();
             let unsaved = node.indexes.unsaved_graphs();
-            (node.index_report().vectors_waiting, unsaved)
+            (node.metrics.index_report().vectors_waiting, unsaved)
         }))
     };
     let is_done = world.run_within(3 * SPREAD, |it| pending(it).iter().all(|it| *it == (0, 0)));

@@ -351,7 +351,7 @@ fn block_links(world: &mut World, node: usize, directions: u8) {
 
 /// The number of a node in the cluster.
 pub(super) fn number_of(world: &World, node: usize) -> Option<u32> {
-    let (map, number) = world.node(node)?.place()?;
+    let (map, number) = world.node(node)?.cluster.place()?;
     map.nodes.contains_key(&number).then_some(number)
 }
 

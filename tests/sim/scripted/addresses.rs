@@ -122,7 +122,7 @@ fn is_linked(world: &mut World) -> bool {
 /// The addresses of the three nodes in the cluster map.
 fn recorded_addresses(world: &World) -> [String; 3] {
     [1, 2, 3].map(|node| {
-        let (_, id) = world.node(node).unwrap().place().unwrap();
+        let (_, id) = world.node(node).unwrap().cluster.place().unwrap();
         world.map().unwrap().nodes[&id].address.to_string()
     })
 }

@@ -191,7 +191,7 @@ fn no_leader_is_elected_during_a_lease_that_a_stalled_follower_has_renewed() {
         let old = world.leader(0).unwrap();
         let mut followers: Vec<usize> = world.nodes().filter(|&it| it != old).collect();
         // The first rank has the shortest timeout.
-        followers.sort_by_key(|&it| world.node(it).unwrap().place().unwrap().1);
+        followers.sort_by_key(|&it| world.node(it).unwrap().cluster.place().unwrap().1);
         let [stalled, lost] = followers[..] else {
             panic!("{followers:?}");
         };
@@ -227,7 +227,7 @@ fn split_votes_end_whatever_the_round_trip_is() {
         });
         world.run_for(Duration::from_secs(3));
         let mut nodes = [1, 2, 3, 4, 5];
-        nodes.sort_by_key(|&it| world.node(it).unwrap().place().unwrap().1);
+        nodes.sort_by_key(|&it| world.node(it).unwrap().cluster.place().unwrap().1);
         let [first, leader, third, _, fifth] = nodes;
         let address = world.address(leader);
         let failover = format!("FAILOVER TO {} {}", address.ip(), address.port());

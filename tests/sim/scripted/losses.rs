@@ -128,7 +128,9 @@ fn follower_that_has_lost_synced_data_does_not_vote_and_the_write_survives() {
         );
         let mut world = play_in(world, &format!("start {leader}"));
         world.run_until("the follower is a member again", |world| {
-            world.node(follower).is_some_and(|it| it.place().is_some())
+            world
+                .node(follower)
+                .is_some_and(|it| it.cluster.place().is_some())
         });
         play_in(
             world,
@@ -155,7 +157,7 @@ fn damaged_member_is_not_replaced_while_another_replica_of_its_shard_is_silent()
     world.run_for(Duration::from_secs(3));
     let voters = |shard| -> Vec<usize> {
         let is_voter = |&node: &usize| {
-            let (map, own) = world.node(node).unwrap().place().unwrap();
+            let (map, own) = world.node(node).unwrap().cluster.place().unwrap();
             map.voters(shard).iter().any(|it| it.node() == own)
         };
         world.nodes().filter(is_voter).collect()
@@ -181,7 +183,9 @@ fn damaged_member_is_not_replaced_while_another_replica_of_its_shard_is_silent()
     assert!(repair::pending(world.node(damaged).unwrap()).is_some());
     world.resume(paused);
     world.run_until("the damaged node is a member again", |world| {
-        world.node(damaged).is_some_and(|it| it.place().is_some())
+        world
+            .node(damaged)
+            .is_some_and(|it| it.cluster.place().is_some())
     });
 }
 
@@ -322,7 +326,9 @@ fn follower_that_learns_of_a_lost_entry_does_not_elect_a_replica_without_it() {
     world.start(follower);
     // The follower knows the leader from its first heartbeat, and has not received the entry yet.
     world.run_until("the follower knows the leader", |world| {
-        let node = world.node(follower).filter(|node| !node.is_loading());
+        let node = world
+            .node(follower)
+            .filter(|node| !node.engine.is_loading());
         node.is_some_and(|node| node.engine.keyspace.leader(0).is_some())
     });
     let world = play_in(world, &format!("kill {leader}\nheal\nsleep 10 s"));
@@ -367,7 +373,9 @@ fn first_member_without_the_meta_shard_keeps_its_log_if_it_has_lost_its_map() {
     world.open_files(node).disk.remove(MAP).unwrap();
     world.start(node);
     world.run_until("the node has a map", |world| {
-        world.node(node).is_some_and(|it| it.place().is_some())
+        world
+            .node(node)
+            .is_some_and(|it| it.cluster.place().is_some())
     });
     assert!(entries(&world) >= before);
     play_in(

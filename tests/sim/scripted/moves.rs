@@ -603,7 +603,7 @@ fn a_replaced_machine_of_a_grown_cluster_may_stop_before_it_has_written_the_map(
     world.steady_disk(2, Duration::from_millis(20));
     world.start(2);
     world.run_until("the node has a map", |it| {
-        it.node(2).unwrap().place().is_some()
+        it.node(2).unwrap().cluster.place().is_some()
     });
     let text = "restart 2
          sleep 5 s

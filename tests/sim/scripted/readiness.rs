@@ -42,7 +42,7 @@ fn stay_ready(world: &mut World, nodes: &[usize], time: Duration) {
 
 /// The number of shards, with the meta shard, in which a node votes.
 fn votes(world: &World, node: usize) -> usize {
-    let (map, id) = world.node(node).unwrap().place().unwrap();
+    let (map, id) = world.node(node).unwrap().cluster.place().unwrap();
     let voters = map.every_placement().flat_map(|(_, it)| &it.replicas);
     voters.filter(|it| it.node() == id).count()
 }
@@ -82,7 +82,7 @@ fn a_replacement_that_restarts_during_the_copy_still_waits_for_all_replicas() {
     world.wipe(3);
     world.start(3);
     world.run_until("some replicas", |it| {
-        it.node(3).unwrap().place().is_some() && votes(it, 3) == 2
+        it.node(3).unwrap().cluster.place().is_some() && votes(it, 3) == 2
     });
     world.kill(3);
     world.start(3);
@@ -145,7 +145,7 @@ fn a_restarted_node_is_not_ready_while_its_leaders_cannot_connect_to_it() {
         world.misdirect(3, 3);
         wait_until_ready(&mut world, &[3]);
     }
-    let (map, id) = world.node(3).unwrap().place().unwrap();
+    let (map, id) = world.node(3).unwrap().cluster.place().unwrap();
     for shard in (0..8).filter(|&shard| map.voters(shard).iter().any(|it| it.node() == id)) {
         assert!(
             applied(&world, 3, shard) >= written[usize::from(shard)],

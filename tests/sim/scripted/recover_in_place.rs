@@ -318,7 +318,7 @@ fn replicas_that_lack_the_last_entries_get_them_and_keep_their_votes() {
 fn a_replica_that_lacks_more_than_the_tail_is_replaced() {
     let (mut world, _) = spread_cluster();
     let behind = world.nodes_with_replica(1)[0];
-    let number = world.node(behind).unwrap().place().unwrap().1;
+    let number = world.node(behind).unwrap().cluster.place().unwrap().1;
     world.kill(behind);
     let mut world = play_in(world, "sleep 3 s\nwrite 60 values of 32 KiB\npower off");
     let remaining = open(&world, &Vec::from_iter(world.nodes()));

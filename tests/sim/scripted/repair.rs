@@ -54,7 +54,9 @@ fn damage(world: &mut World, node: usize, kind: &str) {
 /// Waits until a node has replaced its former member, and checks that it can stand in for another one.
 fn assert_repaired(mut world: World, node: usize) {
     world.run_until("the node is a member", |world| {
-        world.node(node).is_some_and(|it| it.place().is_some())
+        world
+            .node(node)
+            .is_some_and(|it| it.cluster.place().is_some())
     });
     let other = node % 3 + 1;
     let world = play_in(

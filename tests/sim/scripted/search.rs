@@ -219,7 +219,7 @@ fn a_sole_replica_of_main_serves_no_query_until_its_node_has_loaded_the_layout()
     world.start(main);
     // Until it has the layout, the node counts all shards of its directory, although the new ones lack the index.
     world.run_until("the log is replayed", |it| {
-        it.node(main).unwrap().owners().shards() == 3 && it.leader(0).is_some()
+        it.node(main).unwrap().engine.owners().shards() == 3 && it.leader(0).is_some()
     });
     replicas::check_leaders(&mut world);
     let query = "FT.SEARCH i * NOCONTENT";

@@ -64,7 +64,7 @@ impl World {
     pub fn layout(&self) -> Option<&Layout> {
         let layouts = self
             .nodes()
-            .filter_map(|node| self.node(node)?.owners().layout());
+            .filter_map(|node| self.node(node)?.engine.owners().layout());
         layouts.max_by_key(|it| it.boundary.version).map(|it| &**it)
     }
 
@@ -90,7 +90,7 @@ impl World {
                 wall_ms: self.net.wall_ms(at),
             };
             // A sole replica leads before its node has loaded the layout, but the node returns LOADING until then.
-            let loaded = self.node(node).filter(|it| !it.is_loading());
+            let loaded = self.node(node).filter(|it| !it.engine.is_loading());
             let shards = loaded.map(|it| it.readable_shards(clocks));
             shards.into_iter().flatten().map(move |shard| (node, shard))
         };
@@ -132,7 +132,7 @@ impl World {
     pub fn map(&self) -> Option<&Map> {
         let maps = self
             .nodes()
-            .filter_map(|node| Some(self.node(node)?.place()?.0));
+            .filter_map(|node| Some(self.node(node)?.cluster.place()?.0));
         maps.max_by_key(|map| map.epoch)
     }
 
@@ -168,7 +168,7 @@ impl World {
     /// another address than its former name. Returns whether there were any.
     pub fn forget_replaced(&mut self) -> bool {
         let members = self.members();
-        let number = |&node: &usize| Some(self.node(node)?.place()?.1);
+        let number = |&node: &usize| Some(self.node(node)?.cluster.place()?.1);
         let Some(present) = members.iter().map(number).collect::<Option<Vec<u32>>>() else {
             return false;
         };
@@ -201,7 +201,7 @@ impl World {
     /// Describes why the placement of the replicas is not final; `None`: it is.
     pub fn placement_error(&self) -> Option<String> {
         if self.plan.is_standalone && self.plan.joiners == 0 {
-            let is_loaded = self.node(1).is_some_and(|node| !node.is_loading());
+            let is_loaded = self.node(1).is_some_and(|node| !node.engine.is_loading());
             return (!is_loaded).then(|| "the node has not loaded its data".to_owned());
         }
         let Some(map) = self.map() else {
@@ -227,7 +227,7 @@ impl World {
     }
 
     fn placement_error_on(&self, node: usize, map: &Map) -> Option<String> {
-        let Some((known, number)) = self.node(node)?.place() else {
+        let Some((known, number)) = self.node(node)?.cluster.place() else {
             return Some(format!("node {node} is not a member"));
         };
         if known.epoch != map.epoch {

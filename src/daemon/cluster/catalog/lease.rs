@@ -74,7 +74,7 @@ fn close_listeners(node: &mut Node, net: &mut Net<'_, Node>) {
     };
     let listeners = node.clients.iter().filter(is_listening);
     let mut listeners: Vec<ConnId> = listeners.map(|client| client.conn).collect();
-    listeners.retain(|&conn| !closing::has_begun(node, net, conn));
+    listeners.retain(|&conn| !closing::has_begun(&node.clients, net, conn));
     if !listeners.is_empty() {
         let count = listeners.len();
         log::warn!(

@@ -19,12 +19,13 @@
 use crate::command::id::CommandId;
 use crate::command::session::{OF_BALANCER, RequestId, decode_numbers, united_numbers};
 use crate::exec::run;
-use crate::node::Node;
 use crate::node::context::{Context, Flow};
+use crate::node::peers::Cluster;
 use crate::node::peers::messages::{self, Message};
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
 use crate::node::peers::routes::Kind;
 use crate::node::waits::Reason;
+use crate::node::{Engine, Node};
 use crate::order::outcome::{Outcome, Refusal};
 use crate::reactor::app::Cx;
 use crate::reactor::timer::Nanos;
@@ -92,19 +93,19 @@ pub fn activate(ctx: &mut Context<'_, '_, '_>) {
     };
     if node.cluster.is_none() {
         // A restart closes all connections, so the fence need not be committed.
-        finish(node, 0, session, &numbers);
+        finish(&mut node.engine, 0, session, &numbers);
         node.waiting.fences.batches_left = node.engine.batches.unfinished();
     } else {
         for shard in (0..node.engine.keyspace.count()).chain([META]) {
-            send(node, now, shard, session, &numbers);
+            send(&mut node.cluster, now, shard, session, &numbers);
         }
     }
 }
 
 /// Sends a fence to the leader of a shard. Later requests for that shard wait until it is committed. It joins a waiting
 /// fence of the same session: they would be committed one after the other.
-pub fn send(node: &mut Node, now: Nanos, shard: u16, session: u64, numbers: &[u8]) {
-    let Some(peers) = node.cluster.peers_mut() else {
+pub fn send(cluster: &mut Cluster, now: Nanos, shard: u16, session: u64, numbers: &[u8]) {
+    let Some(peers) = cluster.peers_mut() else {
         return;
     };
     for waiting in peers.requests.waiting_fences(shard) {
@@ -137,7 +138,7 @@ pub fn extend(node: &mut Node, now: Nanos) {
             } else {
                 session
             };
-            (old..count).for_each(|added| send(node, now, added, session, &numbers));
+            (old..count).for_each(|added| send(&mut node.cluster, now, added, session, &numbers));
         }
     }
 }
@@ -172,17 +173,17 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, shard: u16, session: u64, numbers: &
         return Flow::Waits(Reason::Stop);
     }
     run::effect(ctx, CommandId::ReplFence, shard, |ctx| {
-        finish(ctx.node, shard, session, numbers);
+        finish(&mut ctx.node.engine, shard, session, numbers);
         let engine = &mut ctx.node.engine;
         engine.keyspace.confirm(shard, engine.at_ms());
         ctx.reply.ok();
     })
 }
 
-fn finish(node: &mut Node, shard: u16, session: u64, numbers: &[u8]) {
+fn finish(engine: &mut Engine, shard: u16, session: u64, numbers: &[u8]) {
     let numbers = decode_numbers(numbers).expect("they were checked when they arrived");
-    let at_ms = node.engine.at_ms();
-    node.engine
+    let at_ms = engine.at_ms();
+    engine
         .keyspace
         .shard_mut(shard)
         .sessions_mut()

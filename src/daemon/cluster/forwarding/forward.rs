@@ -21,9 +21,11 @@ use crate::command::spec::flag;
 use crate::command::table;
 use crate::node::Node;
 use crate::node::clients::answer;
+use crate::node::clients::client::Clients;
 use crate::node::clients::spread::Rank;
 use crate::node::clients::ticket::Ticket;
 use crate::node::context::Context;
+use crate::node::peers::Cluster;
 use crate::node::peers::frames::{
     self, ACK_ON_LEADER, FRESH, Head, NO_TOUCH, NO_WRITE_PENDING, REPEATED,
 };
@@ -48,7 +50,7 @@ const GUESS_TICKS: u64 = 10;
 pub fn deliver(cx: &mut Cx<'_, Node>, pending: &Ticket, (outcome, reply): (Outcome, &[u8])) {
     if outcome == Outcome::Unknown
         && !table::spec(pending.command).is(flag::ADMIN)
-        && answer::disconnects_if_unknown(cx.app, pending.conn)
+        && answer::disconnects_if_unknown(&cx.app.clients, &cx.app.config, pending.conn)
     {
         return answer::disconnect_at(cx.app, &mut cx.net, pending);
     }
@@ -134,32 +136,40 @@ pub fn request_with(
             request.is_write = is_write;
             ctx.node.loans.defer(ctx.conn, request, rank, ctx.net.now());
         }
-        None => send(ctx.node, ctx.net.now(), shard, is_write, request),
+        None => send(
+            &mut ctx.node.clients,
+            &mut ctx.node.cluster,
+            ctx.net.now(),
+            shard,
+            is_write,
+            request,
+        ),
     }
     ticket
 }
 
 /// Sends a request to the leader of a shard, at the end of the turn. A write gets an id unless it has one.
 pub fn send(
-    node: &mut Node,
+    clients: &mut Clients,
+    cluster: &mut Cluster,
     now: Nanos,
     shard: u16,
     is_write: bool,
     mut request: ForwardedRequest,
 ) {
     if is_write && request.id.is_none() && shard != META {
-        request.id = sessions::next_id(node, shard);
+        request.id = sessions::next_id(cluster, shard);
     }
     // Also with one shard: there may be several when the request arrives.
-    if let Some(peers) = node.cluster.peers() {
+    if let Some(peers) = cluster.peers() {
         let conn = request.reply_to.client(&peers.gatherings);
         request.client = conn
-            .and_then(|conn| node.clients.get(conn))
+            .and_then(|conn| clients.get(conn))
             .map_or(u64::MAX, |it| it.id);
     }
     // A numbered read has an effect too: its reply is kept.
     let is_guarded = is_write || request.id.is_some();
-    let Some(peers) = node.cluster.peers_mut() else {
+    let Some(peers) = cluster.peers_mut() else {
         return;
     };
     let kind = match (is_write, request.id.is_some()) {
@@ -169,7 +179,7 @@ pub fn send(
     };
     let is_counted = request.is_unnumbered_read && request.id.is_none();
     let conn = (is_counted || is_guarded).then(|| request.reply_to.client(&peers.gatherings));
-    let client = conn.flatten().and_then(|conn| node.clients.get_mut(conn));
+    let client = conn.flatten().and_then(|conn| clients.get_mut(conn));
     request.guard = client
         .as_ref()
         .and_then(|client| client.connection.guard)
@@ -196,10 +206,17 @@ pub fn send(
 
 /// Sends a message of the node itself to the leader of a shard. The response is ignored; the caller repeats the message
 /// if necessary.
-pub fn send_own(node: &mut Node, now: Nanos, shard: u16, is_write: bool, message: &Message<'_>) {
+pub fn send_own(
+    clients: &mut Clients,
+    cluster: &mut Cluster,
+    now: Nanos,
+    shard: u16,
+    is_write: bool,
+    message: &Message<'_>,
+) {
     let message = message.encode();
     let request = ForwardedRequest::encoded(ReplyTo::None, 0, ReplyFormat::Resp2, 0, message);
-    send(node, now, shard, is_write, request);
+    send(clients, cluster, now, shard, is_write, request);
 }
 
 /// Whether this node knows a leader of a shard, and reaches it.

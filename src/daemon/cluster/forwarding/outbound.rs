@@ -52,7 +52,8 @@ pub fn may_leave(
     };
     let (order, engine) = (&client.pending.order, &ctx.node.engine);
     shards.all(|shard| order.may_leave(shard, || engine.is_idle(shard)))
-        && (!is_write || sessions::number_reads(ctx.node, ctx.conn))
+        && (!is_write
+            || sessions::number_reads(&mut ctx.node.clients, &mut ctx.node.cluster, ctx.conn))
 }
 
 /// Whether a unit is forwarded with a number.
@@ -152,7 +153,7 @@ fn send_blocked(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) {
     let ticket = ctx.node.waiting.blocked.commands[&ctx.conn].ticket;
     let id = ticket
         .id
-        .or_else(|| sessions::next_id(ctx.node, ticket.shard));
+        .or_else(|| sessions::next_id(&mut ctx.node.cluster, ticket.shard));
     let id = id.expect("only a member of a cluster forwards commands");
     let Some(command) = ctx.node.waiting.blocked.commands.get_mut(&ctx.conn) else {
         return;
@@ -169,7 +170,14 @@ fn send_blocked(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) {
     let message = message.encode();
     let mut request = ForwardedRequest::encoded(reply_to, ticket.db, ticket.format, flags, message);
     request.id = Some(id);
-    forward::send(ctx.node, ctx.net.now(), ticket.shard, true, request);
+    forward::send(
+        &mut ctx.node.clients,
+        &mut ctx.node.cluster,
+        ctx.net.now(),
+        ticket.shard,
+        true,
+        request,
+    );
 }
 
 fn send_transaction(

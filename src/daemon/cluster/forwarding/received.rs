@@ -13,7 +13,7 @@ use crate::exec::admit::Needs;
 use crate::exec::command::{Handle, Step};
 use crate::exec::unit::{self, Exec, Part, Unit};
 use crate::exec::{call, key_search, once, stages};
-use crate::features::loans::state::Progress;
+use crate::features::loans::state::{Loans, Progress};
 use crate::features::loans::{cut, inquiry};
 use crate::features::moves;
 use crate::features::search::{parts, purge};
@@ -90,15 +90,15 @@ pub fn run(
     ctx.reply.fail_if_over_limit(0);
     let outcome = ctx.outcome;
     if has_failed_alone(outcome) && !flow.is_unfinished() {
-        once::note_unlogged(ctx.node, ctx.request.id, ctx.request.ticket);
+        once::note_unlogged(&mut ctx.node.cluster, ctx.request.id, ctx.request.ticket);
     }
     match flow {
         _ if ctx.is_held || flow.is_unfinished() => {}
-        Flow::Continue => answer::respond_with(node, link, id, (outcome, &out)),
+        Flow::Continue => answer::respond_with(&mut node.cluster, link, id, (outcome, &out)),
         _ => {
             out.clear();
             Reply::new(&mut out, format).error(NOT_FORWARDABLE);
-            answer::respond_with(node, link, id, (Outcome::Failed, &out));
+            answer::respond_with(&mut node.cluster, link, id, (Outcome::Failed, &out));
         }
     }
     node.scratch.forwarded = Scratch::reuse(out);
@@ -187,7 +187,7 @@ fn state_facts(
         acks_on_leader: head.flags & ACK_ON_LEADER != 0,
         attempt,
         tally: match () {
-            () if is_own => own_tally(ctx.node, head.client),
+            () if is_own => own_tally(&ctx.node.loans, head.client),
             () if is_again => Tally::Again,
             () => Tally::First { is_own: false },
         },
@@ -196,8 +196,8 @@ fn state_facts(
 }
 
 /// The tally of a request that this node has sent to itself. A referral has that of the original request.
-fn own_tally(node: &Node, client: u64) -> Tally {
-    let referral = node.loans.referral(client);
+fn own_tally(loans: &Loans, client: u64) -> Tally {
+    let referral = loans.referral(client);
     referral.map_or(Tally::Looped, |it| it.tally)
 }
 
@@ -226,7 +226,9 @@ impl Received {
             }
             Message::Purge(token, index) => purge::serve(ctx, shard, token, index),
             Message::Return(args) => self.run_command(ctx, args, Some(Needs::DUE)),
-            Message::Script(Ok(call)) if call::lacks_library(ctx.node, &call) => {
+            Message::Script(Ok(call))
+                if call::lacks_library(&ctx.node.scripts, &ctx.node.cluster, &call) =>
+            {
                 Flow::Waits(Reason::Catalog)
             }
             Message::Script(call) => {
@@ -384,7 +386,7 @@ impl Received {
             .parts
             .iter()
             .filter_map(|part| part.call.as_ref()?.as_ref().ok());
-        if calls.any(|call| call::lacks_library(ctx.node, call)) {
+        if calls.any(|call| call::lacks_library(&ctx.node.scripts, &ctx.node.cluster, call)) {
             return Flow::Waits(Reason::Catalog);
         }
         failpoint::reach(Point::TransactionServed);

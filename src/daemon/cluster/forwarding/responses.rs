@@ -16,8 +16,8 @@ use crate::node::peers::broadcast::Broadcast;
 use crate::node::peers::frames::{self, Response, WAITS};
 use crate::node::peers::gathering::{Gathering, Topic};
 use crate::node::peers::links::LinkId;
-use crate::node::peers::messages;
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
+use crate::node::peers::{Cluster, messages};
 use crate::node::pubsub::invalidation;
 use crate::order::outcome::{Failure, Outcome, Refusal};
 use crate::reactor::app::Cx;
@@ -63,7 +63,7 @@ pub fn on_frame(cx: &mut Cx<'_, Node>, id: LinkId, frame: &[u8]) {
 
 fn on_response(cx: &mut Cx<'_, Node>, node: NodeId, id: u64, response: Response<'_>) {
     match response {
-        Response::Ready => return blocking::on_ready(cx.app, id),
+        Response::Ready => return blocking::on_ready(&cx.app.clients, &mut cx.app.waiting, id),
         Response::Served(command, reply) => return blocking::on_served(cx, id, command, reply),
         Response::Invalidated(args) => return broadcast::on_invalidated(cx, id, args),
         Response::Read(keys) => return on_read(cx.app, node, id, keys),
@@ -96,7 +96,7 @@ fn on_response(cx: &mut Cx<'_, Node>, node: NodeId, id: u64, response: Response<
         }
         Response::Unlogged => {
             let request = peers.requests.pending(id).and_then(|it| it.id);
-            once::note_unlogged(cx.app, request, None);
+            once::note_unlogged(&mut cx.app.cluster, request, None);
             None
         }
         Response::Recalled => recall::on_recalled(cx.app, cx.net.now(), id),
@@ -165,7 +165,8 @@ fn on_read(node: &mut Node, sender: NodeId, id: u64, keys: &[u8]) {
             let keys = messages::arguments(keys);
             let may_be_late = has_loans || peers.own.node == sender;
             invalidation::on_forwarded_script(
-                node,
+                &mut node.clients,
+                &mut node.listeners,
                 &ticket,
                 keys.as_ref().map(OwnedArgs::args),
                 may_be_late,
@@ -189,7 +190,12 @@ fn finish(cx: &mut Cx<'_, Node>, request: &ForwardedRequest, ended: (Outcome, &[
     {
         peers.session.on_unknown(request.shard, request.id);
     }
-    sessions::on_finished(cx.app, request, reply.len());
+    sessions::on_finished(
+        &mut cx.app.clients,
+        &mut cx.app.cluster,
+        request,
+        reply.len(),
+    );
     match request.reply_to {
         ReplyTo::Client(pending) => {
             match pending.command {
@@ -217,10 +223,10 @@ fn finish(cx: &mut Cx<'_, Node>, request: &ForwardedRequest, ended: (Outcome, &[
                 .peers()
                 .filter(|_| outcome != Outcome::Executed);
             if let Some(conn) = peers.and_then(|it| request.reply_to.client(&it.gatherings)) {
-                answer::note_failure(cx.app, conn, request.id, None);
+                answer::note_failure(&cx.app.clients, &mut cx.app.waiting, conn, request.id, None);
             }
             if let Some((pending, outcome, reply)) =
-                scatter_gather::on_reply(cx.app, (token, part), ended)
+                scatter_gather::on_reply(&mut cx.app.cluster, (token, part), ended)
             {
                 match pending.command {
                     CommandId::Wait | CommandId::Waitaof => {
@@ -308,8 +314,8 @@ fn give_up_writes(cx: &mut Cx<'_, Node>, clients: &BTreeSet<ConnId>) {
 }
 
 /// After a handshake: notes whether the node has crashed with the requests that were lost on its former connection.
-pub fn on_link_ready(node: &mut Node, id: LinkId) {
-    if let Some(peers) = node.cluster.peers_mut()
+pub fn on_link_ready(cluster: &mut Cluster, id: LinkId) {
+    if let Some(peers) = cluster.peers_mut()
         && let Some(link) = peers.links.get_mut(id)
         && let Some(run) = link.identity().map(|it| it.run.clone())
     {

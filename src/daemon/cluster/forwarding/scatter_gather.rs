@@ -27,14 +27,14 @@ use std::collections::BTreeMap;
 use crate::command::id::CommandId;
 use crate::command::spec::{CommandSpec, flag};
 use crate::command::table;
-use crate::node::Node;
+use crate::node::Engine;
 use crate::node::clients::ticket::Ticket;
 use crate::node::context::{Context, Flow};
-use crate::node::peers::frames;
 use crate::node::peers::gathering::Purpose;
 use crate::node::peers::merge::{self, Merge};
 use crate::node::peers::messages::{self, Message};
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
+use crate::node::peers::{Cluster, frames};
 use crate::order::outcome::Outcome;
 use crate::testing::failpoint::{self, Point};
 use crate::wire::reply::ReplyFormat;
@@ -53,7 +53,7 @@ pub fn is_divisible(command: CommandId) -> bool {
 
 /// Splits a command by the shards of its keys.
 pub fn by_keys(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>) -> Flow {
-    let (merge, parts) = split_by_keys(ctx.node, spec, args);
+    let (merge, parts) = split_by_keys(&ctx.node.engine, spec, args);
     match scatter(ctx, spec, merge, parts) {
         _ if spec.id == CommandId::Migrate => Flow::Barrier,
         flow => flow,
@@ -62,11 +62,11 @@ pub fn by_keys(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>
 
 /// How the replies of a command's parts are merged, and these parts with their shards.
 pub(in crate::cluster) fn split_by_keys(
-    node: &Node,
+    engine: &Engine,
     spec: &CommandSpec,
     args: Args<'_>,
 ) -> (Merge, Vec<(u16, OwnedArgs)>) {
-    let keyspace = &node.engine.keyspace;
+    let keyspace = &engine.keyspace;
     let mut part_of_shard = vec![u16::MAX; keyspace.count().into()];
     let mut part_of_key = Vec::with_capacity(args.len() - 1);
     let mut parts: Vec<(u16, OwnedArgs)> = Vec::new();
@@ -157,19 +157,26 @@ fn scatter(
             ForwardedRequest::new(reply_to, ctx.db, ReplyFormat::Resp2, flags, args.args());
         let id = id.filter(|_| is_numbered).map(|id| id.of_part(shard));
         (request.id, request.is_unnumbered_read) = (id, !is_write && is_numbered);
-        forward::send(ctx.node, now, shard, is_write, request);
+        forward::send(
+            &mut ctx.node.clients,
+            &mut ctx.node.cluster,
+            now,
+            shard,
+            is_write,
+            request,
+        );
     }
     Flow::Pending
 }
 
 /// Processes the reply to a part of any gathering. Returns the outcome and the reply to a client if that is complete.
 pub fn on_reply(
-    node: &mut Node,
+    cluster: &mut Cluster,
     part: (u64, usize),
     reply: (Outcome, &[u8]),
 ) -> Option<(Ticket, Outcome, Vec<u8>)> {
     failpoint::reach(Point::PartReceived);
-    let ended = node.cluster.peers_mut()?.gatherings.add(part, reply)?;
+    let ended = cluster.peers_mut()?.gatherings.add(part, reply)?;
     failpoint::reach(Point::PartsGathered);
     Some(ended)
 }

@@ -19,15 +19,15 @@ use crate::command::spec::{CommandSpec, flag};
 use crate::exec::command::Handle;
 use crate::exec::{waits, wake};
 use crate::features::loans::aside;
-use crate::features::loans::state::Progress;
+use crate::features::loans::state::{Loans, Progress};
 use crate::features::search::vacancies;
 use crate::node::clients::answer;
 use crate::node::clients::ticket::Requester;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::forwarded::{Lane, Turn};
 use crate::node::peers::frames::{self, ANY, Head, NO_WRITE_PENDING, Request};
-use crate::node::peers::messages;
 use crate::node::peers::unlogged::UNLOGGED;
+use crate::node::peers::{Cluster, messages};
 use crate::node::waits::Reason;
 use crate::node::{Node, prefetch};
 use crate::reactor::app::Cx;
@@ -58,19 +58,19 @@ pub fn requests(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, handle: Handle) -
         ctx.reply.bulk(&[]);
         return Flow::Continue;
     }
-    let frame = inbound::whole_frame(ctx, args.at(2));
+    let frame = inbound::whole_frame(ctx.client(), args.at(2));
     let frame = &frame[..];
     let mut ranges = std::mem::take(&mut ctx.node.scratch.ranges);
     let (mut rest, mut prefetched_to) = (frame, frame.len());
     while !rest.is_empty() {
         if rest.len() <= prefetched_to {
-            prefetched_to = prefetch::prefetch_forwarded(ctx.node, rest);
+            prefetched_to = prefetch::prefetch_forwarded(&ctx.node.engine, rest);
         }
         match frames::take_request(&mut rest, &mut ranges) {
             Ok(request) if request.head.shard == ANY && notices::receive(ctx, request.args) => {}
             Ok(request) if request.head.shard == ANY => match request.args.at(0) {
                 follower::APPLIED => follower::receive(ctx, &request),
-                UNLOGGED => sessions::on_unlogged(ctx.node, request.args),
+                UNLOGGED => sessions::on_unlogged(&mut ctx.node.cluster, request.args),
                 _ => broadcast::serve(ctx, &request),
             },
             Ok(request) => serve(ctx, &request, handle),
@@ -164,15 +164,15 @@ pub fn resume_aside(cx: &mut Cx<'_, Node>, handle: Handle) -> bool {
 }
 
 /// At the end of a turn: whether commands wait for the next one, because they have used up their time in this one.
-pub fn awaits_turn(node: &Node) -> bool {
-    is_sliced(node)
-        && (node.cluster.peers())
-            .is_some_and(|peers| !peers.forwarded.is_empty() || !node.loans.aside().is_empty())
+pub fn awaits_turn(cluster: &Cluster, loans: &Loans) -> bool {
+    is_sliced(cluster)
+        && (cluster.peers())
+            .is_some_and(|peers| !peers.forwarded.is_empty() || !loans.aside().is_empty())
 }
 
 /// Whether forwarded commands have used up their time in this turn.
-fn is_sliced(node: &Node) -> bool {
-    (node.cluster.peers()).is_some_and(|peers| peers.forwarded.turn_nanos > SLICE_NANOS)
+fn is_sliced(cluster: &Cluster) -> bool {
+    (cluster.peers()).is_some_and(|peers| peers.forwarded.turn_nanos > SLICE_NANOS)
 }
 
 /// Runs or rejects a command, or sets it aside. Returns false if it has to wait in its lane.
@@ -230,7 +230,7 @@ fn run(
     match awaited {
         Some(reason) => node.waiting.requests.note(net, requester, reason),
         None if node.waiting.requests.is_empty() => {}
-        None => waits::end(node, net, requester),
+        None => waits::end(&mut node.waiting, net, requester),
     }
     awaited
 }
@@ -258,8 +258,8 @@ fn run_or_reject(
     let is_rejecting = peers.is_some_and(|peers| peers.forwarded.is_rejecting(lane));
     if is_rejecting || is_leaving || !node.engine.keyspace.is_leader(shard) {
         match progress.is_some_and(|it| it.referral.is_some()) && request.head.request.is_some() {
-            true => answer::reject_undecided(node, link, shard, id),
-            false => answer::reject_forwarded(node, link, shard, id),
+            true => answer::reject_undecided(&mut node.cluster, link, shard, id),
+            false => answer::reject_forwarded(&node.engine, &mut node.cluster, link, shard, id),
         }
         return None;
     }
@@ -268,7 +268,7 @@ fn run_or_reject(
     let lacks_catalog = !node.has_current_catalog() && shard != META;
     match () {
         () if is_congested => Some(Reason::Link),
-        () if is_sliced(node) => Some(Reason::Turn),
+        () if is_sliced(&node.cluster) => Some(Reason::Turn),
         () if lacks_catalog => Some(Reason::Catalog),
         () if node.is_transferring(shard) => Some(Reason::Log(shard)),
         () => received::run(node, net, (link, turn, is_own), request, progress, handle),

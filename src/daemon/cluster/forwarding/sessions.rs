@@ -7,15 +7,16 @@ use crate::command::session::{
     OF_BALANCER, RequestId, decode_numbers, encode_numbers, finished_numbers,
 };
 use crate::exec::once;
-use crate::node::Node;
 use crate::node::clients::blocked::Blocked;
+use crate::node::clients::client::Clients;
 use crate::node::clients::ticket::Requester;
 use crate::node::context::{Context, Flow};
-use crate::node::peers::Peers;
 use crate::node::peers::messages::Message;
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
 use crate::node::peers::routes::Kind;
+use crate::node::peers::{Cluster, Peers};
 use crate::node::waits::Reason;
+use crate::node::{Engine, Node};
 use crate::order;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
@@ -31,14 +32,14 @@ const UNACKNOWLEDGED_BYTES_MAX: usize = 1 << 20;
 const MALFORMED: &str = "ERR REPL ACK needs a session and ranges of numbers";
 
 /// The id for the next request to a shard; `None` on a standalone node.
-pub fn next_id(node: &mut Node, shard: u16) -> Option<RequestId> {
-    Some(node.cluster.peers_mut()?.session.next(shard))
+pub fn next_id(cluster: &mut Cluster, shard: u16) -> Option<RequestId> {
+    Some(cluster.peers_mut()?.session.next(shard))
 }
 
 /// Before a write of a client is forwarded: numbers its unanswered reads. Returns false if one was sent already, so
 /// that the write must wait for its reply.
-pub fn number_reads(node: &mut Node, conn: ConnId) -> bool {
-    let (Some(client), Some(peers)) = (node.clients.get_mut(conn), node.cluster.peers_mut()) else {
+pub fn number_reads(clients: &mut Clients, cluster: &mut Cluster, conn: ConnId) -> bool {
+    let (Some(client), Some(peers)) = (clients.get_mut(conn), cluster.peers_mut()) else {
         return true;
     };
     let (order, first) = (&mut client.pending.order, client.pending.first_unnumbered);
@@ -74,14 +75,19 @@ pub fn number_reads(node: &mut Node, conn: ConnId) -> bool {
 }
 
 /// A request has ended, with a reply of this length.
-pub fn on_finished(node: &mut Node, request: &ForwardedRequest, bytes: usize) {
-    let Some(peers) = node.cluster.peers_mut() else {
+pub fn on_finished(
+    clients: &mut Clients,
+    cluster: &mut Cluster,
+    request: &ForwardedRequest,
+    bytes: usize,
+) {
+    let Some(peers) = cluster.peers_mut() else {
         return;
     };
     peers.session.on_finished(request.shard, request.id, bytes);
     if request.is_unnumbered_read
         && let Some(conn) = request.reply_to.client(&peers.gatherings)
-        && let Some(client) = node.clients.get_mut(conn)
+        && let Some(client) = clients.get_mut(conn)
     {
         client.pending.order.on_answered(order::Kind::Read);
     }
@@ -112,7 +118,7 @@ pub fn acknowledge(node: &mut Node, now: Nanos, is_tick: bool) {
         )
     });
     for (shard, numbers) in fences.collect::<Vec<_>>() {
-        fence::send(node, now, shard, session, &numbers);
+        fence::send(&mut node.cluster, now, shard, session, &numbers);
         // A unit that was given up must not borrow keys behind later requests.
         let lenders = if node.has_loans() {
             node.engine.keyspace.count()
@@ -121,7 +127,7 @@ pub fn acknowledge(node: &mut Node, now: Nanos, is_tick: bool) {
         };
         let outside = RequestId::single(session).outside_of(shard).session;
         for lender in (0..lenders).filter(|&lender| lender != shard) {
-            fence::send(node, now, lender, outside, &numbers);
+            fence::send(&mut node.cluster, now, lender, outside, &numbers);
         }
     }
 }
@@ -156,18 +162,21 @@ pub fn receive(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         (0..node.engine.keyspace.count())
             .for_each(|shard| once::acknowledge(node, shard, session | OF_BALANCER, &numbers));
     }
-    let answer = if has_sessions(node) { 1 } else { -1 };
+    let answer = if has_sessions(&node.engine, &node.cluster) {
+        1
+    } else {
+        -1
+    };
     ctx.reply.int(answer);
     Flow::Continue
 }
 
 /// UNLOGGED session numbers: before it forwards requests of a balancer, another node names those that have ended
 /// [without a logged reply](crate::node::peers::unlogged).
-pub fn on_unlogged(node: &mut Node, args: Args<'_>) {
+pub fn on_unlogged(cluster: &mut Cluster, args: Args<'_>) {
     let session = args.get(1).and_then(|it| it.try_into().ok());
     let numbers = args.get(2).map(decode_numbers);
-    if let (Some(session), Some(Ok(numbers)), Some(peers)) =
-        (session, numbers, node.cluster.peers_mut())
+    if let (Some(session), Some(Ok(numbers)), Some(peers)) = (session, numbers, cluster.peers_mut())
     {
         for range in numbers {
             (peers.unlogged).add(peers.ticks, u64::from_le_bytes(session), range);
@@ -186,6 +195,6 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, shard: u16, session: u64, numbers: &
 }
 
 /// Whether clients may number their requests: the node has loaded its data, and is standalone or has a map.
-pub fn has_sessions(node: &Node) -> bool {
-    !node.engine.is_loading() && node.cluster.peers().is_none_or(|peers| peers.map.is_some())
+pub fn has_sessions(engine: &Engine, cluster: &Cluster) -> bool {
+    !engine.is_loading() && cluster.peers().is_none_or(|peers| peers.map.is_some())
 }

@@ -28,7 +28,6 @@ use crate::exec::command::Step;
 use crate::exec::unit::{Unit, Work};
 use crate::features::loans::pending;
 use crate::loan::message::Crossing;
-use crate::node::Node;
 use crate::node::clients::reads::{BATCH_MAX, Batch, Member, Part, Read, Reading, Reads};
 use crate::node::clients::spread::Mixing;
 use crate::node::context::{Context, Flow};
@@ -36,6 +35,7 @@ use crate::node::peers::merge::{self, Merge};
 use crate::node::peers::messages::{self, Attempt, Message};
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
 use crate::node::pubsub::monitor;
+use crate::node::{Engine, Node};
 use crate::order::outcome::Outcome;
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
@@ -228,7 +228,7 @@ fn take_batch(node: &Node, reads: &mut Reads) -> (Vec<Member>, BTreeMap<u16, Vec
     {
         let (mut merges, mut parts) = (Vec::new(), Vec::new());
         for args in read.reading.commands() {
-            merges.push(split(node, args, &mut parts));
+            merges.push(split(&node.engine, args, &mut parts));
         }
         // Earlier reads do not wait for the election that a later one needs.
         let is_served = |(shard, _): &(u16, _)| {
@@ -254,19 +254,19 @@ fn take_batch(node: &Node, reads: &mut Reads) -> (Vec<Member>, BTreeMap<u16, Vec
 
 /// Adds the parts of a command, with their shards. Unless it has one key, returns their number and their merge.
 fn split(
-    node: &Node,
+    engine: &Engine,
     command: &OwnedArgs,
     parts: &mut Vec<(u16, OwnedArgs)>,
 ) -> Option<(usize, Merge)> {
     let args = command.args();
     let spec = resolve::command(args).expect("a client has sent the command");
     if !scatter_gather::is_divisible(spec.id)
-        && let Reach::One(shard) = node.engine.owners().of_command(spec, args)
+        && let Reach::One(shard) = engine.owners().of_command(spec, args)
     {
         parts.push((shard, command.clone()));
         return None;
     }
-    let (merge, own) = scatter_gather::split_by_keys(node, spec, args);
+    let (merge, own) = scatter_gather::split_by_keys(engine, spec, args);
     let count = own.len();
     parts.extend(own);
     Some((count, merge))
@@ -312,7 +312,14 @@ fn send_alone(cx: &mut Cx<'_, Node>, read: &Read, shard: u16, message: Box<[u8]>
     let (ticket, reply_to) = (read.ticket, ReplyTo::Client(read.ticket));
     let request =
         ForwardedRequest::encoded(reply_to, ticket.db, ticket.format, read.flags, message);
-    forward::send(cx.app, cx.net.now(), shard, false, request);
+    forward::send(
+        &mut cx.app.clients,
+        &mut cx.app.cluster,
+        cx.net.now(),
+        shard,
+        false,
+        request,
+    );
 }
 
 /// Forwards a request of the batch that begins with `first`.
@@ -320,7 +327,14 @@ fn send_part(cx: &mut Cx<'_, Node>, first: &Read, shard: u16, message: Box<[u8]>
     let (ticket, format) = (first.ticket, format_of_parts(first.ticket.format));
     let reply_to = ReplyTo::Reads(ticket.conn);
     let request = ForwardedRequest::encoded(reply_to, ticket.db, format, first.flags, message);
-    forward::send(cx.app, cx.net.now(), shard, false, request);
+    forward::send(
+        &mut cx.app.clients,
+        &mut cx.app.cluster,
+        cx.net.now(),
+        shard,
+        false,
+        request,
+    );
 }
 
 /// Processes the response of a shard to the batch of a client.
@@ -378,7 +392,14 @@ fn on_broken(reads: &mut Reads, mut members: Vec<Member>) {
 fn on_error(cx: &mut Cx<'_, Node>, reads: &mut Reads, Batch { members, parts }: Batch) {
     for Part { shard, watcher, .. } in &parts {
         let message = Message::Unwatch(*watcher);
-        forward::send_own(cx.app, cx.net.now(), *shard, false, &message);
+        forward::send_own(
+            &mut cx.app.clients,
+            &mut cx.app.cluster,
+            cx.net.now(),
+            *shard,
+            false,
+            &message,
+        );
     }
     let (first, is_alone) = (&members[0], members.len() == 1);
     let own = parts.iter().filter(|it| first.shards.contains(&it.shard));

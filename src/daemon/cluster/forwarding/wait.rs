@@ -21,6 +21,7 @@ use crate::command::id::CommandId;
 use crate::command::ranges::MAIN;
 use crate::exec::hold;
 use crate::node::Node;
+use crate::node::clients::client::Clients;
 use crate::node::clients::message::{self, TaskResult};
 use crate::node::clients::written::Copies;
 use crate::node::context::{Context, Flow};
@@ -50,7 +51,9 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, wanted: Wanted) -> Flow {
     // The writes of a transaction are not even logged, and those before it may have no reply yet.
     let is_settled = !ctx.in_transaction || !ctx.request.follows_write && !hold::has_written(ctx);
     let known = Copies {
-        local: wanted.local.map(|_| is_settled && syncs_always(ctx.node)),
+        local: wanted
+            .local
+            .map(|_| is_settled && syncs_always(&ctx.node.engine, &ctx.node.config)),
         replicas: 0,
     };
     let is_final = match ctx.node.cluster.peers() {
@@ -86,12 +89,15 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, wanted: Wanted) -> Flow {
 fn poll_own_sync(cx: &mut Cx<'_, Node>, wait: ShardWait, since: Nanos, pause: Duration) {
     let is_wanted = wait.wanted.local == Some(true);
     let copies = Copies {
-        local: Some(syncs_always(cx.app) || is_wanted && cx.app.engine.is_durable(since)),
+        local: Some(
+            syncs_always(&cx.app.engine, &cx.app.config)
+                || is_wanted && cx.app.engine.is_durable(since),
+        ),
         replicas: 0,
     };
     if copies.satisfy(wait.wanted) || cx.net.now() >= wait.until {
         deliver(cx, &wait.ticket, copies);
-    } else if is_pending(cx.app, &wait.ticket) {
+    } else if is_pending(&cx.app.clients, &wait.ticket) {
         let next = PAUSE_MAX.min(pause * 2);
         (cx.net).call_later(pause, move |cx| poll_own_sync(cx, wait, since, next));
     }
@@ -126,8 +132,8 @@ fn ask_leaders(node: &mut Node, net: &mut Net<'_, Node>, mut wait: ShardWait) {
         wait.term = terms[part];
         // A request to itself would make this node forward the commands of all its clients meanwhile.
         match node.engine.keyspace.is_leader(shard) {
-            true => leader::begin(node, net, wait),
-            false => forward_part(net.now(), node, &wait),
+            true => leader::begin(&node.engine, &mut node.cluster, net, wait),
+            false => forward_part(net.now(), &mut node.clients, &mut node.cluster, &wait),
         }
     }
 }
@@ -138,7 +144,8 @@ pub fn unblock(ctx: &mut Context<'_, '_, '_>, conn: ConnId, with_error: bool) ->
         return false;
     };
     let known = Copies {
-        local: (ticket.command == CommandId::Waitaof).then(|| syncs_always(ctx.node)),
+        local: (ticket.command == CommandId::Waitaof)
+            .then(|| syncs_always(&ctx.node.engine, &ctx.node.config)),
         replicas: 0,
     };
     if !with_error && ctx.node.cluster.is_some() {
@@ -153,7 +160,7 @@ pub fn unblock(ctx: &mut Context<'_, '_, '_>, conn: ConnId, with_error: bool) ->
         ask_leaders(ctx.node, ctx.net, wait);
         return true;
     }
-    take_pending(ctx.node, ctx.net, &ticket);
+    take_pending(&mut ctx.node.clients, ctx.net, &ticket);
     let out = encoded(ticket.format, |reply| match with_error {
         true => reply.error(UNBLOCKED),
         false => known.reply(reply),
@@ -166,12 +173,12 @@ pub fn unblock(ctx: &mut Context<'_, '_, '_>, conn: ConnId, with_error: bool) ->
 
 /// As [`unblock`], for a WAIT that a standalone node has received.
 pub fn end_standalone(
-    node: &mut Node,
+    clients: &mut Clients,
     net: &mut Net<'_, Node>,
     conn: ConnId,
     with_error: bool,
 ) -> bool {
-    let client = node.clients.get_mut(conn);
+    let client = clients.get_mut(conn);
     let Some(client) =
         client.filter(|it| it.is_waiting && it.connection.last_command == Some(CommandId::Wait))
     else {

@@ -4,10 +4,10 @@
 //! writes are rejected while no majority of their shard has disk space or memory. A follower that alone has too little
 //! memory falls behind instead of exceeding it, and catches up with a snapshot when the data have shrunk.
 
-use crate::node::peers::Peers;
 use crate::node::peers::condition::{Condition, PLENTY, Shortage};
 use crate::node::peers::frames::{self, Head};
-use crate::node::{Node, Stopping};
+use crate::node::peers::{Cluster, Peers};
+use crate::node::{Engine, Node, Stopping};
 use crate::reactor::id::ConnId;
 use crate::shard::Shard;
 use crate::topology::map::{META, NodeId, ReplicaId};
@@ -106,37 +106,37 @@ pub(in crate::cluster) fn announce(node: &mut Node) {
         }
     }
     peers.conditions.own = own;
-    update_shortages(node);
+    update_shortages(&mut node.engine, &mut node.cluster);
 }
 
 /// Derives from the conditions what no majority of each shard has.
-fn update_shortages(node: &mut Node) {
-    let Some(peers) = node.cluster.peers_mut() else {
+fn update_shortages(engine: &mut Engine, cluster: &mut Cluster) {
+    let Some(peers) = cluster.peers_mut() else {
         return;
     };
     let own = peers.conditions.own;
     peers.conditions.shortages.clear();
-    node.engine.replica_room.clear();
+    engine.replica_room.clear();
     let has_full = own.lacks_memory || peers.conditions.has_full();
     let map = peers.map.as_ref().filter(|_| has_full);
     for shard in 0..map.map_or(0, |map| map.shards) {
         let log_bytes = of_majority(peers, shard, own, |it| it.log_bytes);
         if log_bytes < PLENTY {
-            node.engine.replica_room.insert(shard, log_bytes);
+            engine.replica_room.insert(shard, log_bytes);
             peers.conditions.shortages.insert(shard, Shortage::Disk);
         } else if of_majority(peers, shard, own, |it| {
             PLENTY * usize::from(!it.lacks_memory)
         }) == 0
         {
             peers.conditions.shortages.insert(shard, Shortage::Memory);
-        } else if node.engine.keyspace.is_leader(shard) {
+        } else if engine.keyspace.is_leader(shard) {
             let wants = |replica| {
                 peers
                     .conditions
                     .of(ReplicaId(replica).node())
                     .wants_snapshots
             };
-            node.engine.keyspace.shard_mut(shard).leave_behind(wants);
+            engine.keyspace.shard_mut(shard).leave_behind(wants);
         }
     }
 }
@@ -162,17 +162,18 @@ fn of_majority(peers: &Peers, shard: u16, own: Condition, amount: fn(Condition) 
 
 /// Handles `DISK` on a link of the `sender`.
 pub(in crate::cluster) fn on_announced(
-    node: &mut Node,
+    engine: &mut Engine,
+    cluster: &mut Cluster,
     link: ConnId,
     sender: Option<NodeId>,
     args: Args<'_>,
 ) {
     let announced = sender.map(|sender| (sender, Condition::decode(args)));
-    if let Some(peers) = node.cluster.peers_mut() {
+    if let Some(peers) = cluster.peers_mut() {
         peers.conditions.note(link, announced);
     }
     if announced.is_some_and(|(_, it)| it.lacks_memory) {
-        update_shortages(node);
+        update_shortages(engine, cluster);
     }
 }
 

@@ -72,7 +72,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
         release(cx);
     }
     if has_fallen_silent {
-        invalidation::invalidate_all(cx.app);
+        invalidation::invalidate_all(&mut cx.app.clients, &mut cx.app.listeners);
     }
 }
 

@@ -26,7 +26,7 @@ pub(in crate::cluster) fn tick(node: &mut Node) {
 }
 
 fn step_down_if_stuck(node: &mut Node) {
-    let ticks_max = STUCK_TICKS.max(2 * election::timeout_ticks(node) as usize);
+    let ticks_max = STUCK_TICKS.max(2 * election::timeout_ticks(&node.config) as usize);
     let (engine, Some(peers)) = (&mut node.engine, node.cluster.peers_mut()) else {
         return;
     };
@@ -56,7 +56,7 @@ fn step_down_if_stuck(node: &mut Node) {
 
 /// Fails commands that wait for entries of a shard that this node led, if no next leader has decided on them in time.
 fn fail_after_lost_leadership(node: &mut Node) {
-    let ticks_max = election::timeout_ticks(node) as usize + LOST_LEADERSHIP_TICKS;
+    let ticks_max = election::timeout_ticks(&node.config) as usize + LOST_LEADERSHIP_TICKS;
     let (engine, Some(peers)) = (&mut node.engine, node.cluster.peers_mut()) else {
         return;
     };

@@ -10,9 +10,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::node::Node;
-use crate::node::peers::Peers;
 use crate::node::peers::readiness::Unready;
+use crate::node::peers::{Cluster, Peers};
+use crate::node::{Engine, Node};
 use crate::reactor::timer::Nanos;
 use crate::shard::Shard;
 use crate::topology::map::{Map, Member, NodeId, ReplicaId};
@@ -25,15 +25,15 @@ use crate::cluster::members::absences;
 const COMMITS_MAX: usize = 2_000;
 
 /// The replicas that lead their shards and know their commit indices.
-fn leaders(node: &Node) -> impl Iterator<Item = &Shard> {
-    let replicas = node.engine.keyspace.replicas();
+fn leaders(engine: &Engine) -> impl Iterator<Item = &Shard> {
+    let replicas = engine.keyspace.replicas();
     replicas.filter(|it| it.is_leader() && it.has_earlier_terms())
 }
 
 /// The last argument of each `REPL CLOCK`: `shard:index,…`, or `-` if this node leads no shard.
-pub(in crate::cluster) fn commits(node: &Node) -> Vec<String> {
+pub(in crate::cluster) fn commits(engine: &Engine) -> Vec<String> {
     let text = |it: &Shard| format!("{}:{}", it.number(), it.hard_state().commit);
-    let all: Vec<String> = leaders(node).map(text).collect();
+    let all: Vec<String> = leaders(engine).map(text).collect();
     match all.is_empty() {
         true => vec!["-".to_owned()],
         false => all.chunks(COMMITS_MAX).map(|it| it.join(",")).collect(),
@@ -41,23 +41,23 @@ pub(in crate::cluster) fn commits(node: &Node) -> Vec<String> {
 }
 
 /// Whether this node has begun or ceased to lead a shard since the last call.
-pub(in crate::cluster) fn take_leader_change(node: &mut Node) -> bool {
-    let led: Vec<u16> = leaders(node).map(Shard::number).collect();
-    node.cluster.peers_mut().is_some_and(|peers| {
+pub(in crate::cluster) fn take_leader_change(engine: &Engine, cluster: &mut Cluster) -> bool {
+    let led: Vec<u16> = leaders(engine).map(Shard::number).collect();
+    cluster.peers_mut().is_some_and(|peers| {
         let announced = &mut peers.readiness.announced;
         std::mem::replace(announced, led) != *announced
     })
 }
 
 /// Records the [`commits`] of a member.
-pub(in crate::cluster) fn on_commits(node: &mut Node, text: &[u8]) {
+pub(in crate::cluster) fn on_commits(cluster: &mut Cluster, text: &[u8]) {
     let parse = |pair: &str| {
         let (shard, index) = pair.split_once(':')?;
         Some((shard.parse().ok()?, index.parse().ok()?))
     };
     let text = String::from_utf8_lossy(text);
     let commits: Vec<(u16, u64)> = text.split(',').filter_map(parse).collect();
-    let Some(peers) = node.cluster.peers_mut() else {
+    let Some(peers) = cluster.peers_mut() else {
         return;
     };
     for (shard, index) in commits {
@@ -69,7 +69,7 @@ pub(in crate::cluster) fn on_commits(node: &mut Node, text: &[u8]) {
 
 /// At every tick: updates the readiness, and logs its changes.
 pub(in crate::cluster) fn tick(node: &mut Node, now: Nanos) {
-    observe(node);
+    observe(&node.engine, &mut node.cluster);
     let Some((peers, (map, own))) = node.cluster.peers().zip(node.cluster.place()) else {
         return;
     };
@@ -102,8 +102,8 @@ fn voted_shards(map: &Map, node: NodeId) -> impl Iterator<Item = u16> {
 }
 
 /// Updates the progress of each shard.
-fn observe(node: &mut Node) {
-    let (keyspace, Some(peers)) = (&node.engine.keyspace, node.cluster.peers_mut()) else {
+fn observe(engine: &Engine, cluster: &mut Cluster) {
+    let (keyspace, Some(peers)) = (&engine.keyspace, cluster.peers_mut()) else {
         return;
     };
     let Some(map) = &peers.map else { return };
@@ -144,7 +144,7 @@ fn missing_shards(node: &Node, now: Nanos, is_new: bool) -> BTreeSet<u16> {
     if !is_new {
         return missing;
     }
-    let absences = absences::of(node, now, map);
+    let absences = absences::of(&node.cluster, &node.config, now, map);
     let target = Target::of(map, &absences);
     let has_memory = !absences::too_small(node, map, &absences).contains(&own);
     for (shard, placement) in map.every_placement() {

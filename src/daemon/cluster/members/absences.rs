@@ -3,20 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::compact::CollectMap;
-use crate::node::Node;
+use crate::node::peers::Cluster;
 use crate::node::stats::overview::number_in;
+use crate::node::{Config, Node};
 use crate::reactor::timer::Nanos;
 use crate::topology::map::{Map, NodeId};
 use crate::topology::target::{Absences, Target};
 
 /// The absences as the leader of the meta shard plans with them. Its link to a member counts when the member has
 /// announced its zone, which shows that the opposite link works as well.
-pub(crate) fn of(node: &Node, now: Nanos, map: &Map) -> Absences {
+pub(crate) fn of(cluster: &Cluster, config: &Config, now: Nanos, map: &Map) -> Absences {
     let mut absences = Absences::default();
-    let Some(peers) = node.cluster.peers() else {
+    let Some(peers) = cluster.peers() else {
         return absences;
     };
-    let limit_s = node.config.values.number("replace-after");
+    let limit_s = config.values.number("replace-after");
     for (&id, member) in map.nodes.iter().filter(|(id, _)| **id != peers.own.node) {
         if peers.is_reachable(id) && peers.membership.zones.contains_key(&member.name) {
             continue;

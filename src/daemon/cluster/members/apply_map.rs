@@ -9,9 +9,10 @@ use crate::directory::identity::{self, Identity};
 use crate::directory::{catalog_file, map_file};
 use crate::disk::Damage;
 use crate::disk::wal::is_full;
-use crate::node::Node;
 use crate::node::catalog::renewal;
 use crate::node::context::Context;
+use crate::node::peers::Cluster;
+use crate::node::{Engine, Node};
 use crate::reactor::app::Cx;
 use crate::reactor::net::Net;
 use crate::shard::members::Members;
@@ -35,15 +36,15 @@ pub const FIRST_MAP_KEY: &[u8] = b"first-map";
 pub const OLD_FIRST_MAP_KEY: &[u8] = b"founding";
 
 /// The map under a key of the meta shard, if this node has a replica of it.
-pub fn read_map(node: &Node, key: &[u8]) -> Option<Result<Map, String>> {
-    let meta = node.engine.keyspace.meta()?;
-    let entry = meta.lookup(0, key, node.engine.at_ms())?.read();
+pub fn read_map(engine: &Engine, key: &[u8]) -> Option<Result<Map, String>> {
+    let meta = engine.keyspace.meta()?;
+    let entry = meta.lookup(0, key, engine.at_ms())?.read();
     Some(Map::decode(entry.value).map_err(|reason| reason.to_string()))
 }
 
 /// The latest map in this node's replica of the meta shard.
-pub fn map_in_meta_shard(node: &Node) -> Option<Map> {
-    match read_map(node, MAP_KEY)? {
+pub fn map_in_meta_shard(engine: &Engine) -> Option<Map> {
+    match read_map(engine, MAP_KEY)? {
         Ok(map) => Some(map),
         Err(reason) => {
             log::error!("malformed cluster map in the meta shard: {reason}");
@@ -54,7 +55,7 @@ pub fn map_in_meta_shard(node: &Node) -> Option<Map> {
 
 /// The meta shard has changed. If its replica here was reverted, the known map may be one that the cluster has lost.
 pub fn on_meta_changed(cx: &mut Cx<'_, Node>) {
-    if let Some(map) = map_in_meta_shard(cx.app) {
+    if let Some(map) = map_in_meta_shard(&cx.app.engine) {
         match cx.app.engine.keyspace.shard_mut(META).take_reverted() {
             true => apply(cx, map),
             false => apply_if_newer(cx, map),
@@ -76,7 +77,13 @@ pub fn on_map(ctx: &mut Context<'_, '_, '_>, map: Map, seed: HashSeed) {
         }
         None if map.node_by_name(&peers.own.name).is_some() => {
             let cluster = (map.shards, seed);
-            enter_cluster(ctx.node, ctx.net, cluster, |cx| apply_if_newer(cx, map));
+            enter_cluster(
+                &ctx.node.engine,
+                &mut ctx.node.cluster,
+                ctx.net,
+                cluster,
+                |cx| apply_if_newer(cx, map),
+            );
         }
         _ => {}
     }
@@ -88,18 +95,19 @@ pub fn on_map(ctx: &mut Context<'_, '_, '_>, map: Map, seed: HashSeed) {
 ///
 /// Maps that arrive meanwhile wait: those of a cluster that has grown differ in the number of shards.
 pub fn enter_cluster(
-    node: &mut Node,
+    engine: &Engine,
+    cluster: &mut Cluster,
     net: &mut Net<'_, Node>,
     (shards, seed): (u16, HashSeed),
     then: impl FnOnce(&mut Cx<'_, Node>) + 'static,
 ) {
-    let Some(peers) = node.cluster.peers_mut() else {
+    let Some(peers) = cluster.peers_mut() else {
         return;
     };
     if std::mem::replace(&mut peers.membership.is_entering, true) {
         return enter_later(net, POLL_INTERVAL, (shards, seed), then);
     }
-    let files = node.engine.snapshots.files().cloned();
+    let files = engine.snapshots.files().cloned();
     let write = move || files.map_or(Ok(()), |files| persist_identity(&files, shards, seed));
     net.defer_to_disk(write, move |cx, written| {
         if let Some(peers) = cx.app.cluster.peers_mut() {
@@ -131,7 +139,13 @@ fn enter_later(
 ) {
     net.call_later(pause, move |cx| match cx.app.cluster.place() {
         Some(_) => then(cx),
-        None => enter_cluster(cx.app, &mut cx.net, cluster, then),
+        None => enter_cluster(
+            &cx.app.engine,
+            &mut cx.app.cluster,
+            &mut cx.net,
+            cluster,
+            then,
+        ),
     });
 }
 
@@ -201,7 +215,7 @@ pub fn apply(cx: &mut Cx<'_, Node>, map: Map) {
     links::reconcile(cx);
     persist(cx, map, false);
     failpoint::reach(Point::MapApplied);
-    reconcile_replicas(cx.app);
+    reconcile_replicas(&mut cx.app.engine, &mut cx.app.cluster);
 }
 
 /// Lets the node report the number of replicas that the map has. `is_first`: it is the first map of this process.
@@ -222,7 +236,7 @@ fn apply_replicas(node: &mut Node, map: &Map, is_first: bool) {
 fn persist(cx: &mut Cx<'_, Node>, map: Map, is_retry: bool) {
     let epoch = map.epoch;
     let Some(files) = cx.app.engine.snapshots.files().cloned() else {
-        return renewal::on_persisted(cx.app, epoch);
+        return renewal::on_persisted(&mut cx.app.catalog, epoch);
     };
     if cx.app.engine.is_founding() {
         return persist_later(cx, epoch, POLL_INTERVAL, is_retry);
@@ -242,9 +256,9 @@ fn persist(cx: &mut Cx<'_, Node>, map: Map, is_retry: bool) {
         let Err(error) = written else {
             if has_grown {
                 cx.app.engine.on_shards_stored(shards);
-                reconcile_replicas(cx.app);
+                reconcile_replicas(&mut cx.app.engine, &mut cx.app.cluster);
             }
-            return renewal::on_persisted(cx.app, epoch);
+            return renewal::on_persisted(&mut cx.app.catalog, epoch);
         };
         if !is_retry {
             log::warn!("cannot write the cluster map to the data directory, trying again: {error}");
@@ -264,21 +278,19 @@ fn persist_later(cx: &mut Cx<'_, Node>, epoch: u64, pause: Duration, is_retry: b
 
 /// Creates the replicas that the map assigns to this node, and removes all others. Replicas that were planned by a
 /// later map stay.
-fn reconcile_replicas(node: &mut Node) {
-    let Some((map, own)) = node.cluster.place().map(|(map, own)| (map.clone(), own)) else {
+fn reconcile_replicas(engine: &mut Engine, cluster: &mut Cluster) {
+    let Some((map, own)) = cluster.place().map(|(map, own)| (map.clone(), own)) else {
         return;
     };
     let (epoch, replicas) = (map.epoch, map.replicas_on(own));
-    for number in node.engine.keyspace.numbers() {
+    for number in engine.keyspace.numbers() {
         let wanted = replicas.iter().find(|(shard, _)| *shard == number);
         let wanted = wanted.map(|&(_, replica)| replica.0);
-        let shard = node.engine.keyspace.shard(number);
+        let shard = engine.keyspace.shard(number);
         let (present, is_absent) = (shard.replica(), shard.is_absent());
         let is_later = u64::from(ReplicaId(present).generation()) > epoch;
         let is_as_wanted = wanted.map_or(is_absent, |wanted| wanted == present);
-        if present != NO_REPLICA && is_later
-            || is_as_wanted
-            || !node.engine.snapshots.has_shard(number)
+        if present != NO_REPLICA && is_later || is_as_wanted || !engine.snapshots.has_shard(number)
         {
             continue;
         }
@@ -290,7 +302,7 @@ fn reconcile_replicas(node: &mut Node) {
                 .is_some_and(|it| it.unchanged.contains(&number));
         let voters: Vec<u64> = map.voters(number).iter().map(|it| it.0).collect();
         if let Some(replica) = wanted.filter(|it| is_new && voters.contains(it)) {
-            node.engine.bootstrap_replica(
+            engine.bootstrap_replica(
                 number,
                 &Recovery::bootstrap(replica, &Members::from_voters(&voters), Vec::new()),
             );
@@ -301,12 +313,12 @@ fn reconcile_replicas(node: &mut Node) {
                 "shard {}: removing the replica, the cluster map assigns it to another node",
                 shard_name(number)
             );
-            node.engine.remove_replica(number);
-            snapshot_send::forget(node, number);
+            engine.remove_replica(number);
+            snapshot_send::forget(engine, cluster, number);
         }
         if let Some(replica) = wanted {
-            let seed = node.engine.hash_seed();
-            let keyspace = &mut node.engine.keyspace;
+            let seed = engine.hash_seed();
+            let keyspace = &mut engine.keyspace;
             keyspace.create_replica(number, replica, seed);
         }
     }

@@ -24,11 +24,11 @@ use std::collections::BTreeSet;
 
 use crate::command::encode::encode_op;
 use crate::directory::map_file::put_text;
-use crate::node::Node;
 use crate::node::context::{Context, Flow};
-use crate::node::peers::Bootstrap;
 use crate::node::peers::handshake::{Identity, REMOVED};
 use crate::node::peers::links::LinkId;
+use crate::node::peers::{Bootstrap, Cluster};
+use crate::node::{Config, Engine, Node};
 use crate::order::outcome::Failure;
 use crate::reactor::app::Cx;
 use crate::shard::members::Members;
@@ -59,21 +59,20 @@ pub fn start(cx: &mut Cx<'_, Node>) {
 
 /// Refuses the present request because there is no cluster map.
 pub fn refuse(ctx: &mut Context<'_, '_, '_>) -> Flow {
-    let text = waiting_text(ctx.node);
+    let text = waiting_text(&ctx.node.cluster, &ctx.node.config);
     ctx.fail(Failure::unavailable(&text))
 }
 
 /// The error of commands while there is no cluster map.
-pub fn waiting_text(node: &Node) -> String {
-    let options = &node.config.options;
-    if identity::is_removed(node) {
+pub fn waiting_text(cluster: &Cluster, config: &Config) -> String {
+    let options = &config.options;
+    if identity::is_removed(cluster) {
         return format!("CLUSTERDOWN {REMOVED}");
     }
     if let Some(address) = &options.join {
         return format!("CLUSTERDOWN this node is joining the cluster of {address}");
     }
-    let links = node
-        .cluster
+    let links = cluster
         .peers()
         .into_iter()
         .flat_map(|peers| peers.links.iter());
@@ -176,7 +175,13 @@ pub fn begin_if_first(cx: &mut Cx<'_, Node>) {
             }
             // The directory was created with another `--shards`.
             let cluster = (map.shards, cx.app.engine.hash_seed());
-            apply_map::enter_cluster(cx.app, &mut cx.net, cluster, |cx| create_replicas(cx, map));
+            apply_map::enter_cluster(
+                &cx.app.engine,
+                &mut cx.app.cluster,
+                &mut cx.net,
+                cluster,
+                |cx| create_replicas(cx, map),
+            );
         }
         Err(reason) => log::error!("cannot bootstrap a cluster: {reason}"),
     }
@@ -184,7 +189,7 @@ pub fn begin_if_first(cx: &mut Cx<'_, Node>) {
 
 /// Sends the first map to a member that reports that it is new.
 fn send_first_map(cx: &mut Cx<'_, Node>, id: LinkId) {
-    let (first, seed) = (first_map(cx.app), cx.app.engine.hash_seed());
+    let (first, seed) = (first_map(&cx.app.engine), cx.app.engine.hash_seed());
     let Some(peers) = cx.app.cluster.peers() else {
         return;
     };
@@ -201,11 +206,16 @@ fn send_first_map(cx: &mut Cx<'_, Node>, id: LinkId) {
         // After CLUSTER MEET, the new node has not connected to this one, so no handshake has refused it.
         if let Some(reason) = cx.app.refusal_of_weaker(&identity.name, &identity.missing) {
             let address = link.address.clone();
-            return handshake::log_refusal(cx.app, address, reason);
+            return handshake::log_refusal(&mut cx.app.access, address, reason);
         }
         let (name, address) = (identity.name.clone(), identity.address.to_string());
         let request = [&b"REPL"[..], b"JOIN", name.as_bytes(), address.as_bytes()];
-        return membership::request(cx.app, cx.net.now(), &request);
+        return membership::request(
+            &mut cx.app.clients,
+            &mut cx.app.cluster,
+            cx.net.now(),
+            &request,
+        );
     }
     let has_node = |map: &&Map| map.node_by_name(&identity.name).is_some();
     // Without a replica of the meta shard, this node knows the first map only while it is the latest one. Later it
@@ -220,9 +230,9 @@ fn send_first_map(cx: &mut Cx<'_, Node>, id: LinkId) {
 }
 
 /// The first map, if this node has a replica of the meta shard.
-fn first_map(node: &Node) -> Option<Map> {
+fn first_map(engine: &Engine) -> Option<Map> {
     let mut keys = [FIRST_MAP_KEY, apply_map::OLD_FIRST_MAP_KEY].into_iter();
-    keys.find_map(|key| apply_map::read_map(node, key))?.ok()
+    keys.find_map(|key| apply_map::read_map(engine, key))?.ok()
 }
 
 /// At every tick: a node without a cluster repeats its plan.
@@ -240,14 +250,20 @@ pub fn on_first_map(ctx: &mut Context<'_, '_, '_>, map: Map, seed: HashSeed) {
     let is_member = map.node_by_name(&peers.own.name).is_some();
     if peers.map.is_none() && is_member && map.epoch == 1 {
         let cluster = (map.shards, seed);
-        apply_map::enter_cluster(ctx.node, ctx.net, cluster, |cx| create_replicas(cx, map));
+        apply_map::enter_cluster(
+            &ctx.node.engine,
+            &mut ctx.node.cluster,
+            ctx.net,
+            cluster,
+            |cx| create_replicas(cx, map),
+        );
     }
 }
 
 /// Whether this node stopped after it had persisted the first map and before its replicas. It has sent nothing and
 /// promised nothing.
-pub fn is_incomplete(node: &Node, map: &Map) -> bool {
-    let mut shards = node.engine.keyspace.shards().iter();
+pub fn is_incomplete(engine: &Engine, map: &Map) -> bool {
+    let mut shards = engine.keyspace.shards().iter();
     map.epoch == 1 && shards.all(|shard| shard.is_absent() && shard.hard_state().term == 0)
 }
 

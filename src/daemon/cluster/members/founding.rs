@@ -14,7 +14,7 @@ use crate::client::cluster_id::ClusterId;
 use crate::client::identity::Details;
 use crate::config::address::Address;
 use crate::directory::recover::FORMER_KEY;
-use crate::node::{Node, Stopping};
+use crate::node::{Config, Lifecycle, Node, Stopping};
 use crate::reactor::app::Cx;
 use crate::topology::map::Map;
 use crate::topology::plan;
@@ -29,7 +29,7 @@ pub fn cluster_id(node: &Node) -> Option<ClusterId> {
     match node.cluster.place() {
         _ if node.engine.is_loading() => None,
         Some((map, _)) => Some(ClusterId::of_cluster(map.cluster)),
-        None => (!node.is_clustered()).then(|| standalone_id(node)),
+        None => (!node.is_clustered()).then(|| standalone_id(&node.config, &node.lifecycle)),
     }
 }
 
@@ -57,9 +57,9 @@ pub fn details(node: &Node) -> Details {
     }
 }
 
-fn standalone_id(node: &Node) -> ClusterId {
-    let directory = node.config.options.data.as_ref();
-    ClusterId::of_standalone(directory.map(|_| node.lifecycle.name.as_str()))
+fn standalone_id(config: &Config, lifecycle: &Lifecycle) -> ClusterId {
+    let directory = config.options.data.as_ref();
+    ClusterId::of_standalone(directory.map(|_| lifecycle.name.as_str()))
 }
 
 /// Creates the replicas of the new cluster and returns its map, as soon as nothing is pending.
@@ -70,27 +70,31 @@ pub(in crate::cluster) fn create_replicas(cx: &mut Cx<'_, Node>) -> Option<Map> 
     }
     let is_ready = node.engine.can_found() && node.catalog.writing == 0;
     let target = node.waiting.founding.take_if(|_| is_ready)?;
-    let map = first_map(node, standalone_id(node).founded(cx.net.random()), target);
+    let map = first_map(
+        node,
+        standalone_id(&node.config, &node.lifecycle).founded(cx.net.random()),
+        target,
+    );
     let map = map
         .inspect_err(|reason| log::error!("cannot become a cluster: {reason}"))
         .ok()?;
     node.engine
         .found(map.meta.replicas[0].0, bootstrap::first_entry(&map));
-    transaction::route_open(node);
+    transaction::route_open(&node.engine, &mut node.clients);
     for conn in node
         .clients
         .iter()
         .map(|client| client.conn)
         .collect::<Vec<_>>()
     {
-        wait::end_standalone(node, &mut cx.net, conn, false);
+        wait::end_standalone(&mut node.clients, &mut cx.net, conn, false);
     }
     Some(map)
 }
 
 /// The map with this node alone and its catalog. `target`: where the other node has reached it.
 fn first_map(node: &Node, cluster: u64, target: Address) -> Result<Map, String> {
-    let own = identity::own_identity(node);
+    let own = identity::own_identity(&node.config, &node.lifecycle);
     let address = if own.learns_address {
         target
     } else {

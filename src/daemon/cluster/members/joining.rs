@@ -12,10 +12,10 @@
 use std::time::Duration;
 
 use crate::config::address::Address;
-use crate::node::Node;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::link::Link;
 use crate::node::peers::{Applicant, Peers};
+use crate::node::{Config, Lifecycle, Node};
 use crate::reactor::app::Cx;
 use crate::testing::failpoint::{self, Point};
 use crate::wire::request::Args;
@@ -39,7 +39,7 @@ fn leads_to(link: &Link, name: &str) -> bool {
 }
 
 /// The addresses that this node proposes for itself.
-fn proposals(node: &Node, peers: &Peers) -> Vec<Address> {
+fn proposals(config: &Config, lifecycle: &Lifecycle, peers: &Peers) -> Vec<Address> {
     let (own, mut all) = (&peers.own, Vec::new());
     if own.learns_address {
         let is_own = |it: &&Address| {
@@ -48,12 +48,8 @@ fn proposals(node: &Node, peers: &Peers) -> Vec<Address> {
                 .at(it)
                 .is_some_and(|link| leads_to(link, &own.name))
         };
-        all.extend(node.config.options.cluster.iter().filter(is_own).cloned());
-        let names = node
-            .lifecycle
-            .certificate_hosts
-            .iter()
-            .flat_map(|it| &it.names);
+        all.extend(config.options.cluster.iter().filter(is_own).cloned());
+        let names = lifecycle.certificate_hosts.iter().flat_map(|it| &it.names);
         all.extend(names.filter_map(|name| own.address.with_host(name)));
     }
     all.truncate(ADDRESSES_MAX - 1);
@@ -80,12 +76,12 @@ pub(in crate::cluster) fn tick(cx: &mut Cx<'_, Node>) {
     };
     // A node of --cluster may be a member already.
     if !peers.own.is_joining && ticks < JOIN_DELAY_TICKS
-        || identity::certificate_error(cx.app).is_some()
+        || identity::certificate_error(&cx.app.config, &cx.app.lifecycle).is_some()
     {
         return;
     }
     failpoint::reach(Point::JoinRequested);
-    for address in proposals(cx.app, peers) {
+    for address in proposals(&cx.app.config, &cx.app.lifecycle, peers) {
         let line = format!("REPL JOIN {} {address}", peers.own.name);
         // Also nodes that belonged to no cluster at the handshake: they may by now.
         let ready = peers.links.iter().filter(|(_, link)| link.is_ready());
@@ -112,7 +108,12 @@ pub fn receive(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     };
     if let Some(address) = address.map(ToString::to_string) {
         let request = [&b"REPL"[..], b"JOIN", args.at(2), address.as_bytes()];
-        membership::request(ctx.node, ctx.net.now(), &request);
+        membership::request(
+            &mut ctx.node.clients,
+            &mut ctx.node.cluster,
+            ctx.net.now(),
+            &request,
+        );
         return Flow::Continue;
     }
     let proposed = String::from_utf8_lossy(args.at(3)).parse().ok();

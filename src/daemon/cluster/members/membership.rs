@@ -37,14 +37,15 @@ use crate::config::address::Address;
 use crate::directory::map_file::put_text;
 use crate::engine::keyspace::KeyChanges;
 use crate::exec::run;
-use crate::node::Node;
 use crate::node::catalog;
 use crate::node::catalog::standby_mark;
+use crate::node::clients::client::Clients;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::messages::Message;
 use crate::node::waits::Reason;
+use crate::node::{Engine, Node};
 
-use crate::node::peers::{Peers, frames};
+use crate::node::peers::{Cluster, Peers, frames};
 use crate::reactor::app::Cx;
 use crate::reactor::timer::Nanos;
 use crate::shard::Shard;
@@ -105,9 +106,16 @@ pub fn parse(command: CommandId, args: Args<'_>) -> Option<MembershipRequest> {
 }
 
 /// Sends a request to the leader of the meta shard. The response is ignored.
-pub fn request(node: &mut Node, now: Nanos, args: &[&[u8]]) {
+pub fn request(clients: &mut Clients, cluster: &mut Cluster, now: Nanos, args: &[&[u8]]) {
     let args = frames::command(args);
-    forward::send_own(node, now, META, true, &Message::Command(args.args()));
+    forward::send_own(
+        clients,
+        cluster,
+        now,
+        META,
+        true,
+        &Message::Command(args.args()),
+    );
 }
 
 /// Several times a second: what this node has to do as the leader of shards.
@@ -116,7 +124,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     let Some(map) = peers.and_then(|peers| peers.map.clone()) else {
         return;
     };
-    if can_propose(cx.app) {
+    if can_propose(&cx.app.engine) {
         propose_next_map(cx.app, cx.net.now(), &map);
         send_map(cx, &map);
     }
@@ -126,7 +134,8 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
         {
             let (shard, epoch) = (shard.to_string(), map.epoch.to_string());
             request(
-                cx.app,
+                &mut cx.app.clients,
+                &mut cx.app.cluster,
                 cx.net.now(),
                 &["REPL", result, &shard, &epoch].map(str::as_bytes),
             );
@@ -136,9 +145,9 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
 }
 
 /// Whether this node leads the meta shard and no change is pending there.
-fn can_propose(node: &Node) -> bool {
+fn can_propose(engine: &Engine) -> bool {
     let idle = |meta: &Shard| meta.is_leader() && meta.is_fully_applied() && !meta.has_open_entry();
-    node.engine.keyspace.meta().is_some_and(idle) && node.engine.is_idle(META)
+    engine.keyspace.meta().is_some_and(idle) && engine.is_idle(META)
 }
 
 /// Proposes the map that follows from the present one without a request, if there is one.
@@ -155,13 +164,16 @@ fn propose_next_map(node: &mut Node, now: Nanos, map: &Map) {
         with_zones => with_zones.or_else(|| next_step(node, now, map)),
     };
     if let Some(next) = next {
-        propose(node, map, &next);
+        propose(&mut node.engine, map, &next);
     }
 }
 
 /// The next step towards the target placement. If there is none, it is not looked for again until something changes.
 fn next_step(node: &mut Node, now: Nanos, map: &Map) -> Option<Map> {
-    let mut state = (map.epoch, absences::of(node, now, map));
+    let mut state = (
+        map.epoch,
+        absences::of(&node.cluster, &node.config, now, map),
+    );
     if node.cluster.peers()?.membership.settled.as_ref() == Some(&state) {
         return None;
     }
@@ -223,7 +235,7 @@ fn moved_members(peers: &Peers, map: &Map) -> Vec<(NodeId, Address)> {
 }
 
 /// Proposes `next` as the map after `map`. No node reads it before it is committed.
-fn propose(node: &mut Node, map: &Map, next: &Map) {
+fn propose(engine: &mut Engine, map: &Map, next: &Map) {
     let change = difference(map, next);
     // The service of a standby reports several times a second.
     let is_report = |name: &str| {
@@ -241,8 +253,8 @@ fn propose(node: &mut Node, map: &Map, next: &Map) {
     failpoint::reach(Point::MapProposed);
     let text = next.encode();
     let op = put_text(MAP_KEY, text.as_bytes());
-    let (change, at_ms) = (encode::Change::One(op), node.engine.at_ms());
-    node.engine
+    let (change, at_ms) = (encode::Change::One(op), engine.at_ms());
+    engine
         .keyspace
         .change(META, &change, at_ms, &mut KeyChanges::default());
 }
@@ -286,7 +298,7 @@ fn difference(map: &Map, next: &Map) -> String {
 pub fn decide(ctx: &mut Context<'_, '_, '_>, request: &MembershipRequest) -> Flow {
     let peers = ctx.node.cluster.peers();
     let map = peers.and_then(|peers| peers.map.clone());
-    let Some(map) = map.filter(|_| can_propose(ctx.node)) else {
+    let Some(map) = map.filter(|_| can_propose(&ctx.node.engine)) else {
         return Flow::Waits(Reason::Log(META));
     };
     failpoint::reach(Point::MembershipRequested);
@@ -330,7 +342,7 @@ pub fn decide(ctx: &mut Context<'_, '_, '_>, request: &MembershipRequest) -> Flo
             plan::choose_leaders(&map, leaders)
         }
         MembershipRequest::Grow(shards @ 1..=SHARDS_MAX, weight) => {
-            let absences = absences::of(ctx.node, ctx.net.now(), &map);
+            let absences = absences::of(&ctx.node.cluster, &ctx.node.config, ctx.net.now(), &map);
             Ok(plan::grow(&map, (*shards, *weight), &absences).unwrap_or_else(|| map.clone()))
         }
         MembershipRequest::Grow(..)
@@ -344,7 +356,7 @@ pub fn decide(ctx: &mut Context<'_, '_, '_>, request: &MembershipRequest) -> Flo
             Flow::Continue
         }
         Ok(next) => run::effect(ctx, CommandId::Repl, META, |ctx| {
-            propose(ctx.node, &map, &next);
+            propose(&mut ctx.node.engine, &map, &next);
             ctx.reply.ok();
         }),
         Err(reason) => ctx.error(&format!("ERR {}", reason.text(&map))),
@@ -353,7 +365,7 @@ pub fn decide(ctx: &mut Context<'_, '_, '_>, request: &MembershipRequest) -> Flo
 
 /// The map in which a member leaves. The spread keys of a running one must fit the others.
 fn plan_leave(node: &Node, now: Nanos, map: &Map, member: NodeId) -> Result<Map, MembershipError> {
-    let absences = absences::of(node, now, map);
+    let absences = absences::of(&node.cluster, &node.config, now, map);
     plan::check_leave(map, member, &absences)?;
     let next = plan::leave(map, member)?;
     let has_keys = map.replicas_on(member).iter().any(|it| it.0 != META);
@@ -426,13 +438,14 @@ pub fn decide_on_contents(
     let peers = ctx.node.cluster.peers();
     let map = peers.and_then(|peers| peers.map.clone());
     // Without a lease, a deposed leader could find that a request changes nothing in its outdated catalog.
-    let Some(map) = map.filter(|_| can_propose(ctx.node) && ctx.node.has_current_catalog()) else {
+    let Some(map) = map.filter(|_| can_propose(&ctx.node.engine) && ctx.node.has_current_catalog())
+    else {
         return Flow::Waits(Reason::Log(META));
     };
     run::effect(ctx, command, META, |ctx| {
-        match catalog::changed_map(ctx.node, &map, command, args) {
+        match catalog::changed_map(&mut ctx.node.scripts, &map, command, args) {
             Ok(next) if next != map => {
-                propose(ctx.node, &map, &next);
+                propose(&mut ctx.node.engine, &map, &next);
                 ctx.reply.bulk(next.encode().as_bytes());
             }
             // The request may repeat one that is stored but not confirmed.

@@ -44,7 +44,9 @@ pub(in crate::cluster) fn advance(node: &mut Node, shard: u16, map: &Map) -> Opt
     }
     let is_unreachable = placement.next.is_some() && lacks_replica(replica, &new, &target);
     let next = match next_step(replica, &target) {
-        Step::Change(Change::EnterJoint { .. }) if !renewal::allows_move(node, placement) => {
+        Step::Change(Change::EnterJoint { .. })
+            if !renewal::allows_move(&node.catalog, placement) =>
+        {
             Step::Wait
         }
         step => step,
@@ -76,7 +78,7 @@ pub(in crate::cluster) fn advance(node: &mut Node, shard: u16, map: &Map) -> Opt
             failpoint::reach(Point::MembersProposed);
             keyspace.change_members(shard, &change);
         }
-        Step::Transfer(to) => leader_transfer::begin(node, shard, to),
+        Step::Transfer(to) => leader_transfer::begin(&mut node.cluster, shard, to),
     }
     None
 }

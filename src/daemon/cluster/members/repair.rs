@@ -27,9 +27,9 @@ use crate::directory::identity::Identity;
 use crate::directory::repair::{REPLICAS_MIN, Remains};
 use crate::disk::Damage;
 use crate::node::context::{Context, Flow};
-use crate::node::peers::{Peers, Repair};
+use crate::node::peers::{Cluster, Peers, Repair};
 use crate::node::stats::value_damage::ValueDamage;
-use crate::node::{Node, Stopping};
+use crate::node::{Lifecycle, Node, Stopping};
 use crate::reactor::app::Cx;
 use crate::reactor::timer::Nanos;
 use crate::topology::map::{META, Map, Member, NodeId};
@@ -60,7 +60,7 @@ pub fn start(cx: &mut Cx<'_, Node>, damage: &Damage, Remains { name, map }: Rema
     let is_former = |member: &&Member| Some(&member.name) == name.as_ref();
     let members = map.iter().flat_map(|map| map.nodes.values());
     let (former, others): (Vec<&Member>, Vec<&Member>) = members.partition(is_former);
-    let mut peers = Peers::new(identity::own_identity(cx.app));
+    let mut peers = Peers::new(identity::own_identity(&cx.app.config, &cx.app.lifecycle));
     peers.membership.meeting = others.iter().map(|it| it.address.clone()).collect();
     peers.membership.repair = Some(Repair {
         former_address: former.first().map(|member| member.address.clone()),
@@ -78,13 +78,13 @@ pub fn start(cx: &mut Cx<'_, Node>, damage: &Damage, Remains { name, map }: Rema
 }
 
 /// The repair of this node, while it waits for its admission.
-pub fn pending(node: &Node) -> Option<&Repair> {
-    node.cluster.peers()?.membership.repair.as_ref()
+pub fn pending(cluster: &Cluster) -> Option<&Repair> {
+    cluster.peers()?.membership.repair.as_ref()
 }
 
 /// The error of commands meanwhile.
-pub fn waiting_text(node: &Node) -> String {
-    let name = &node.lifecycle.name;
+pub fn waiting_text(lifecycle: &Lifecycle) -> String {
+    let name = &lifecycle.name;
     format!(
         "LOADING the files of this node are damaged: it waits until a majority of the cluster admits it as {name}"
     )
@@ -237,7 +237,12 @@ pub fn request(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     match checked {
         Ok((former, address)) => {
             let words = ["REPL", "REPLACE", &name, &former, &address];
-            membership::request(ctx.node, ctx.net.now(), &words.map(str::as_bytes));
+            membership::request(
+                &mut ctx.node.clients,
+                &mut ctx.node.cluster,
+                ctx.net.now(),
+                &words.map(str::as_bytes),
+            );
             ctx.reply.bulk(&[]);
         }
         Err(reason) => ctx.reply.bulk(format!("-{reason}").as_bytes()),

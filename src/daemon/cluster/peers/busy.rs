@@ -12,7 +12,7 @@
 
 use crate::node::Node;
 use crate::node::context::{Context, Flow};
-use crate::node::peers::{BusyNode, RemoteScript, ScriptKind};
+use crate::node::peers::{BusyNode, Cluster, RemoteScript, ScriptKind};
 use crate::reactor::app::Cx;
 use crate::reactor::net::Net;
 use crate::wire::number;
@@ -60,8 +60,12 @@ fn parse_script(args: Args<'_>, announced: u64) -> Option<RemoteScript> {
 
 /// Kills the scripts of this kind that other nodes are running. Returns `kind` if there is one, otherwise the kind of
 /// any other script.
-pub fn kill_scripts(node: &Node, net: &mut Net<'_, Node>, kind: ScriptKind) -> Option<ScriptKind> {
-    let (peers, mut found) = (node.cluster.peers()?, None);
+pub fn kill_scripts(
+    cluster: &Cluster,
+    net: &mut Net<'_, Node>,
+    kind: ScriptKind,
+) -> Option<ScriptKind> {
+    let (peers, mut found) = (cluster.peers()?, None);
     let is_running = |script: &RemoteScript| peers.ticks - script.announced <= SCRIPT_TICKS_MAX;
     for busy in peers.busy.values() {
         let Some(script) = busy.script.filter(is_running) else {

@@ -25,8 +25,9 @@ use crate::access::user::DEFAULT;
 use crate::command::parse;
 use crate::config::address::Address;
 use crate::directory::recover::FORMER_KEY;
-use crate::node::Node;
-use crate::node::clients::client::ClientAddress;
+use crate::node::auth::users::Access;
+use crate::node::catalog::state::CatalogState;
+use crate::node::clients::client::{Client, ClientAddress};
 use crate::node::context::{Context, Flow};
 use crate::node::peers::Peers;
 use crate::node::peers::handshake::{
@@ -39,6 +40,7 @@ use crate::node::peers::identity::Proven;
 use crate::node::peers::missed::Caller;
 use crate::node::peers::protections::Protection;
 use crate::node::peers::secrets::{ClusterSecrets, Role, Transcript};
+use crate::node::{Config, Engine, Node};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
@@ -76,7 +78,7 @@ pub fn hello(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     let mut candidate = match check(ctx, args) {
         Ok(candidate) => candidate,
         Err(reason) => {
-            let address = announced_address(ctx, args);
+            let address = announced_address(ctx.client(), args);
             return refuse(ctx, address, &reason);
         }
     };
@@ -86,7 +88,12 @@ pub fn hello(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         return refuse(ctx, candidate.address, &reason);
     }
     let peers = ctx.node.cluster.peers();
-    let own_address = identity::reported_address(ctx.node, &candidate.name, &candidate.target);
+    let own_address = identity::reported_address(
+        &ctx.node.cluster,
+        &ctx.node.lifecycle,
+        &candidate.name,
+        &candidate.target,
+    );
     let lifecycle = &ctx.node.lifecycle;
     let version = lifecycle.peer_version;
     let run = &lifecycle.run_id;
@@ -126,9 +133,9 @@ fn check(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<Candidate, Str
     let missing_in = missing_in(now, node, &word(3), &word(8));
     if node.cluster.is_none() && missing_in.is_none() {
         check_standalone(node, word(8) == JOIN_WORD)?;
-        identity::certificate_error(node).map_or(Ok(()), Err)?;
+        identity::certificate_error(&node.config, &node.lifecycle).map_or(Ok(()), Err)?;
     }
-    if identity::is_removed(node) {
+    if identity::is_removed(&node.cluster) {
         return Err(
             "this node was removed from the cluster: use the address of a member".to_owned(),
         );
@@ -144,7 +151,7 @@ fn check(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<Candidate, Str
         _ => {}
     }
     let (cluster, name) = (word(3), word(4));
-    let is_replaced = has_replaced(node, &cluster);
+    let is_replaced = has_replaced(&node.engine, &cluster);
     if let (Some(id), Ok(other)) = (
         map.map(|map| map.cluster),
         u64::from_str_radix(&cluster, 16),
@@ -204,9 +211,10 @@ fn missing_in(now: Nanos, node: &Node, cluster: &str, epoch: &str) -> Option<u64
     let id = u64::from_str_radix(cluster, 16).ok()?;
     let expects_member = !epoch.ends_with(PROBE_SUFFIX);
     // Without a secret, a local process that lacks the password could stop the node.
-    let can_prove = node.access.admission.secrets.is_some() || !has_users(node);
+    let can_prove =
+        node.access.admission.secrets.is_some() || !has_users(&node.catalog, &node.config);
     let is_missed = expects_member && can_prove && node.may_be_missed_by(now, id);
-    (is_missed && !has_replaced(node, cluster)).then_some(id)
+    (is_missed && !has_replaced(&node.engine, cluster)).then_some(id)
 }
 
 /// Records a proven node that expects a member here. Returns the reason to refuse it, unless this node is waiting for a
@@ -222,15 +230,15 @@ fn note_caller(node: &mut Node, candidate: &Candidate) -> Option<String> {
     })
 }
 
-fn has_users(node: &Node) -> bool {
-    node.config.options.has_users() || !node.catalog.latest().users.is_empty()
+fn has_users(catalog: &CatalogState, config: &Config) -> bool {
+    config.options.has_users() || !catalog.latest().users.is_empty()
 }
 
 /// Whether a recovery in place has replaced the cluster with this id by that of this node. The lost members count as
 /// removed, so that those that return do not continue the former cluster among themselves.
-fn has_replaced(node: &Node, cluster: &str) -> bool {
-    let meta = node.engine.keyspace.meta();
-    let former = meta.and_then(|meta| meta.lookup(0, FORMER_KEY, node.engine.at_ms()));
+fn has_replaced(engine: &Engine, cluster: &str) -> bool {
+    let meta = engine.keyspace.meta();
+    let former = meta.and_then(|meta| meta.lookup(0, FORMER_KEY, engine.at_ms()));
     former.is_some_and(|it| {
         String::from_utf8_lossy(it.read().value)
             .lines()
@@ -241,7 +249,8 @@ fn has_replaced(node: &Node, cluster: &str) -> bool {
 /// Checks that this node, which is standalone, may [become a cluster](crate::cluster::members::founding).
 fn check_standalone(node: &Node, is_joining: bool) -> Result<(), &'static str> {
     let options = &node.config.options;
-    let is_open = !has_users(node) && is_same_machine(node.lifecycle.listening.ip());
+    let is_open =
+        !has_users(&node.catalog, &node.config) && is_same_machine(node.lifecycle.listening.ip());
     Err(match () {
         () if !is_joining || node.engine.is_loading() => NO_CLUSTER,
         () if node.missed_by().is_some() => {
@@ -298,8 +307,8 @@ fn check_connection(ctx: &mut Context<'_, '_, '_>) -> Result<IpAddr, String> {
 }
 
 /// The address of a node that connects, as far as it is known.
-fn announced_address(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Address {
-    let ip = match ctx.client().connection.peer {
+fn announced_address(client: &Client, args: Args<'_>) -> Address {
+    let ip = match client.connection.peer {
         ClientAddress::Tcp(peer) => peer.ip(),
         ClientAddress::Unix(_) => Ipv4Addr::LOCALHOST.into(),
     };
@@ -315,13 +324,13 @@ fn announced_address(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Address {
 /// Closes the connection of a node with an error.
 fn refuse(ctx: &mut Context<'_, '_, '_>, address: Address, reason: &str) -> Flow {
     ctx.reply.error(&format!("ERR {reason}"));
-    log_refusal(ctx.node, address, reason);
+    log_refusal(&mut ctx.node.access, address, reason);
     Flow::Close
 }
 
 /// Logs why a node was refused, unless that was for the same reason as before.
-pub(in crate::cluster) fn log_refusal(node: &mut Node, address: Address, reason: &str) {
-    let refusals = &mut node.access.admission.refusals;
+pub(in crate::cluster) fn log_refusal(access: &mut Access, address: Address, reason: &str) {
+    let refusals = &mut access.admission.refusals;
     let is_known = refusals.get(&address).is_some_and(|known| known == reason);
     if !is_known && (refusals.len() < REFUSALS_MAX || refusals.contains_key(&address)) {
         log::warn!("refused the node at {address} with the error: {reason}");
@@ -353,7 +362,7 @@ pub fn prove(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     };
     if let Some(candidate) = candidate.as_ref().filter(|it| it.is_removed) {
         let address = candidate.address.clone();
-        log_refusal(ctx.node, address, REMOVED);
+        log_refusal(&mut ctx.node.access, address, REMOVED);
         ctx.reply.simple(&format!("{answer} {REMOVED_WORD}"));
         return Flow::Close;
     }
@@ -415,7 +424,7 @@ fn learn_addresses(ctx: &mut Context<'_, '_, '_>, name: &str, address: Address, 
     if peers.announce(name, address) {
         ctx.net.call_later(Duration::ZERO, links::reconcile);
     }
-    identity::on_reached(ctx.node, name, target);
+    identity::on_reached(&mut ctx.node.cluster, &ctx.node.lifecycle, name, target);
 }
 
 /// Uses other secrets. Links stay open if their proofs are valid with these. The nodes at the other ends learn that

@@ -5,7 +5,7 @@
 //! link. Members take the seed of its *preferred* leader: the map names exactly one, so two members never swap their
 //! seeds. A member that crashes before it has persisted the seed takes it again after its restart.
 
-use crate::node::Node;
+use crate::node::Engine;
 use crate::node::context::Context;
 use crate::store::HashSeed;
 use crate::topology::map::{META, Map, shard_name};
@@ -47,8 +47,8 @@ pub fn on_map(ctx: &mut Context<'_, '_, '_>, map: &Map, seed: HashSeed) {
 }
 
 /// Rehashes one shard that still has another seed, so that clients are served between two of them.
-pub fn tick(node: &mut Node) {
-    let (seed, keyspace) = (node.engine.hash_seed(), &mut node.engine.keyspace);
+pub fn tick(engine: &mut Engine) {
+    let (seed, keyspace) = (engine.hash_seed(), &mut engine.keyspace);
     let mut shards = keyspace.shards().iter();
     let next = shards.find(|shard| shard.store().seed() != seed && !shard.store().has_snapshots());
     if let Some(shard) = next {

@@ -6,9 +6,10 @@
 //! has not led here for [`CONTESTED_TICKS`].
 
 use crate::config::address::Address;
-use crate::node::Node;
+use crate::node::peers::Cluster;
 use crate::node::peers::identity::SelfIdentity;
 use crate::node::peers::link::Link;
+use crate::node::{Config, Lifecycle, Node};
 use crate::reactor::app::Cx;
 
 use super::links;
@@ -20,16 +21,16 @@ const WARNING_TICKS: u64 = 100;
 /// Ticks after that time in which the other nodes connect again.
 const RECONNECT_TICKS: u64 = 200;
 
-pub(in crate::cluster) fn own_identity(node: &Node) -> SelfIdentity {
-    let options = &node.config.options;
-    let port = node.lifecycle.listening.port();
+pub(in crate::cluster) fn own_identity(config: &Config, lifecycle: &Lifecycle) -> SelfIdentity {
+    let options = &config.options;
+    let port = lifecycle.listening.port();
     let address = options.announce.clone();
     let address = address.unwrap_or_else(|| {
         let address = options.bind.clone().with_port(port);
         address.or_peer_port(options.peer_port)
     });
     SelfIdentity {
-        name: node.lifecycle.name.clone(),
+        name: lifecycle.name.clone(),
         learns_address: address.is_unspecified(),
         address,
         node: 0,
@@ -40,24 +41,24 @@ pub(in crate::cluster) fn own_identity(node: &Node) -> SelfIdentity {
 }
 
 /// Whether this node takes the address `target`, at which the node with this name has reached it.
-fn takes_address(node: &Node, name: &str, target: &Address) -> bool {
-    node.cluster.peers().is_none_or(|peers| {
+fn takes_address(cluster: &Cluster, lifecycle: &Lifecycle, name: &str, target: &Address) -> bool {
+    cluster.peers().is_none_or(|peers| {
         let since = peers.membership.contested_since;
         let is_due = since.is_some_and(|since| peers.ticks - since >= CONTESTED_TICKS);
-        peers.learns_address_from(name) && (is_due || !is_contested(node, target))
+        peers.learns_address_from(name) && (is_due || !is_contested(cluster, lifecycle, target))
     })
 }
 
 /// Whether an address would replace the host name of this node by an IP address, or is the host name of another member
 /// that this node does not replace.
-fn is_contested(node: &Node, target: &Address) -> bool {
-    let Some((peers, (map, own))) = node.cluster.peers().zip(node.cluster.place()) else {
+fn is_contested(cluster: &Cluster, lifecycle: &Lifecycle, target: &Address) -> bool {
+    let Some((peers, (map, own))) = cluster.peers().zip(cluster.place()) else {
         return false;
     };
     let Some(recorded) = peers.own_recorded_address() else {
         return false;
     };
-    let hosts = node.lifecycle.certificate_hosts.as_ref();
+    let hosts = lifecycle.certificate_hosts.as_ref();
     let has_moved = hosts.is_some_and(|it| !it.contains(recorded.host()));
     if has_moved || [recorded, &peers.own.address].contains(&target) {
         return false;
@@ -72,9 +73,14 @@ fn is_contested(node: &Node, target: &Address) -> bool {
 }
 
 /// The node with this name has proven its identity, and has reached this one at `target`.
-pub(in crate::cluster) fn on_reached(node: &mut Node, name: &str, target: Address) {
-    let is_taken = takes_address(node, name, &target);
-    let peers = node.cluster.peers_mut();
+pub(in crate::cluster) fn on_reached(
+    cluster: &mut Cluster,
+    lifecycle: &Lifecycle,
+    name: &str,
+    target: Address,
+) {
+    let is_taken = takes_address(cluster, lifecycle, name, &target);
+    let peers = cluster.peers_mut();
     let Some(peers) = peers.filter(|it| it.learns_address_from(name)) else {
         return;
     };
@@ -92,12 +98,13 @@ pub(in crate::cluster) fn on_reached(node: &mut Node, name: &str, target: Addres
 
 /// The address that this node reports to the node with this name, which has reached it at `target`.
 pub(in crate::cluster) fn reported_address<'a>(
-    node: &'a Node,
+    cluster: &'a Cluster,
+    lifecycle: &'a Lifecycle,
     name: &str,
     target: &'a Address,
 ) -> &'a Address {
-    match node.cluster.peers() {
-        Some(peers) if !takes_address(node, name, target) => {
+    match cluster.peers() {
+        Some(peers) if !takes_address(cluster, lifecycle, name, target) => {
             let recorded = peers.own_recorded_address();
             let recorded = recorded.filter(|_| peers.own.address.is_unspecified());
             recorded.unwrap_or(&peers.own.address)
@@ -138,17 +145,18 @@ pub(in crate::cluster) fn tick(cx: &mut Cx<'_, Node>) {
 }
 
 /// Whether this node knows that it was removed from the cluster.
-pub(in crate::cluster) fn is_removed(node: &Node) -> bool {
-    node.cluster
-        .peers()
-        .is_some_and(|peers| peers.own.is_removed)
+pub(in crate::cluster) fn is_removed(cluster: &Cluster) -> bool {
+    cluster.peers().is_some_and(|peers| peers.own.is_removed)
 }
 
 /// Why the other nodes could not connect to the address that this one announces.
-pub(in crate::cluster) fn certificate_error(node: &Node) -> Option<String> {
+pub(in crate::cluster) fn certificate_error(
+    config: &Config,
+    lifecycle: &Lifecycle,
+) -> Option<String> {
     let (hosts, own) = (
-        node.lifecycle.certificate_hosts.as_ref()?,
-        own_identity(node),
+        lifecycle.certificate_hosts.as_ref()?,
+        own_identity(config, lifecycle),
     );
     let (host, port) = (own.address.host(), own.address.port());
     let name = hosts.names.first().map_or("HOST", String::as_str);

@@ -7,6 +7,7 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use crate::node::Node;
+use crate::node::clients::client::Client;
 use crate::node::context::{Context, Flow};
 use crate::node::pubsub::invalidation;
 use crate::reactor::id::ConnId;
@@ -42,7 +43,7 @@ pub fn open(ctx: &mut Context<'_, '_, '_>, _: Args<'_>) -> Flow {
         links::suspect(peers, &name, !former.is_empty());
     }
     // Changes that it could not report before.
-    invalidation::invalidate_all(ctx.node);
+    invalidation::invalidate_all(&mut ctx.node.clients, &mut ctx.node.listeners);
     Flow::Continue
 }
 
@@ -75,8 +76,8 @@ pub fn part(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
 }
 
 /// A frame whose last piece is `end`.
-pub fn whole_frame<'f>(ctx: &mut Context<'_, '_, '_>, end: &'f [u8]) -> Cow<'f, [u8]> {
-    match &mut ctx.client().peer {
+pub fn whole_frame<'f>(client: &mut Client, end: &'f [u8]) -> Cow<'f, [u8]> {
+    match &mut client.peer {
         Some(peer) if !peer.part.is_empty() => {
             let mut frame = std::mem::take(&mut peer.part);
             frame.extend_from_slice(end);
@@ -88,7 +89,7 @@ pub fn whole_frame<'f>(ctx: &mut Context<'_, '_, '_>, end: &'f [u8]) -> Cow<'f, 
 
 /// REPL RAFT: messages of Raft.
 pub fn messages(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
-    let Some(from) = sender(ctx).filter(|_| !identity::is_removed(ctx.node)) else {
+    let Some(from) = sender(ctx).filter(|_| !identity::is_removed(&ctx.node.cluster)) else {
         return Flow::Continue;
     };
     if let Some(peers) = ctx.node.cluster.peers_mut() {
@@ -166,11 +167,11 @@ pub fn clock(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     };
     let peer = ctx.client().peer.as_ref();
     let name = peer.map_or_else(String::new, |peer| peer.name.clone());
-    time::on_clock(ctx.node, ctx.net, &name, wall_ms);
+    time::on_clock(&mut ctx.node.cluster, ctx.net, &name, wall_ms);
     let [state, zone] = [3, 4].map(|at| args.get(at).unwrap_or_default());
     ctx.node.cluster.on_state(&name, state, zone);
     if sender(ctx).is_some() {
-        readiness::on_commits(ctx.node, args.get(5).unwrap_or_default());
+        readiness::on_commits(&mut ctx.node.cluster, args.get(5).unwrap_or_default());
     }
     Flow::Continue
 }

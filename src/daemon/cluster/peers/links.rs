@@ -392,12 +392,14 @@ impl LinkProtocol {
             (Value::Bulk(frame), Some(link)) if is_ready => {
                 link.events.push_back(LinkEvent::Responses(frame));
             }
-            (Value::Int(id), _) if is_ready => long_script::kill(cx.app, id.cast_unsigned()),
+            (Value::Int(id), _) if is_ready => {
+                long_script::kill(&mut cx.app.waiting, id.cast_unsigned())
+            }
             (Value::Array(grant), Some(link))
                 if is_ready && let [Value::Int(round)] = grant[..] =>
             {
                 let member = link.member;
-                renewal::on_grant(cx.app, member, round);
+                renewal::on_grant(&mut cx.app.catalog, member, round);
             }
             (Value::Error(text), _) => {
                 // Any program may answer at the address of a node.

@@ -1,7 +1,7 @@
 //! The time by which keys expire: see [`clocks`](crate::node::peers::clocks).
 
 use crate::node::Node;
-use crate::node::peers::Peers;
+use crate::node::peers::{Cluster, Peers};
 use crate::reactor::app::Cx;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
@@ -36,14 +36,17 @@ pub fn message(node: &Node, wall_ms: u64) -> String {
     quote::double_quoted(node.config.zone().as_bytes(), &mut zone);
     let (state, zone) = (node.state(), String::from_utf8_lossy(&zone));
     let line = |commits| format!("REPL CLOCK {wall_ms} {state} {zone} {commits}");
-    let lines: Vec<String> = readiness::commits(node).into_iter().map(line).collect();
+    let lines: Vec<String> = readiness::commits(&node.engine)
+        .into_iter()
+        .map(line)
+        .collect();
     lines.join("\r\n")
 }
 
 /// Another node has sent its clock.
-pub fn on_clock(node: &mut Node, net: &Net<'_, Node>, name: &str, wall_ms: u64) {
+pub fn on_clock(cluster: &mut Cluster, net: &Net<'_, Node>, name: &str, wall_ms: u64) {
     let (now, own_ms) = (net.now(), net.wall_ms());
-    if let Some(peers) = node.cluster.peers_mut() {
+    if let Some(peers) = cluster.peers_mut() {
         peers.clocks.on_clock(name, now, wall_ms);
         agree(peers, now, own_ms);
     }
@@ -65,7 +68,7 @@ fn agree(peers: &mut Peers, now: Nanos, wall_ms: u64) {
 pub fn tick(cx: &mut Cx<'_, Node>) {
     let (now, wall_ms) = (cx.net.now(), cx.net.wall_ms());
     // The followers of a new leader are not ready without its commit index.
-    let is_due = readiness::take_leader_change(cx.app)
+    let is_due = readiness::take_leader_change(&cx.app.engine, &mut cx.app.cluster)
         || (cx.app.cluster.peers()).is_some_and(|it| it.ticks.is_multiple_of(CLOCK_TICKS));
     let message = is_due.then(|| message(cx.app, wall_ms));
     let Some(peers) = cx.app.cluster.peers_mut() else {

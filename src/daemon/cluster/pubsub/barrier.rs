@@ -1,9 +1,10 @@
 //! Runs the rounds of the [barrier](crate::node::pubsub::barrier) for the replies to clients with caches.
 
-use crate::node::Node;
 use crate::node::clients::answer;
+use crate::node::peers::Cluster;
 use crate::node::peers::frames::{self, Head};
 use crate::node::pubsub::invalidation;
+use crate::node::{Listeners, Node};
 use crate::reactor::app::Cx;
 use crate::reactor::timer::Nanos;
 use crate::topology::map::NodeId;
@@ -17,7 +18,7 @@ pub fn advance(cx: &mut Cx<'_, Node>) {
     let now = cx.net.now();
     while !cx.app.listeners.barrier.is_empty() {
         if cx.app.listeners.barrier.is_due() {
-            begin(cx.app, now);
+            begin(&mut cx.app.listeners, &mut cx.app.cluster, now);
         }
         // A node that stops waits for no answer.
         let is_stopping = !cx.app.lifecycle.stopping.accepts_writes();
@@ -26,7 +27,7 @@ pub fn advance(cx: &mut Cx<'_, Node>) {
             return;
         };
         if !ended.is_complete {
-            invalidation::invalidate_all(cx.app);
+            invalidation::invalidate_all(&mut cx.app.clients, &mut cx.app.listeners);
             invalidation::send(cx.app, &mut cx.net);
         }
         for (conn, step) in ended.delayed {
@@ -35,16 +36,15 @@ pub fn advance(cx: &mut Cx<'_, Node>) {
     }
 }
 
-fn begin(node: &mut Node, now: Nanos) {
-    let links = node
-        .cluster
+fn begin(listeners: &mut Listeners, cluster: &mut Cluster, now: Nanos) {
+    let links = cluster
         .peers_mut()
         .into_iter()
         .flat_map(|peers| peers.other_links());
     let others: Vec<NodeId> = links.map(|(other, _)| other).collect();
     let request = frames::command(&[REQUEST]);
-    node.listeners.barrier.begin(now, &others, |other| {
-        let peers = node.cluster.peers_mut().expect("it has a link");
+    listeners.barrier.begin(now, &others, |other| {
+        let peers = cluster.peers_mut().expect("it has a link");
         let id = peers.broadcast.next_id();
         let link = peers.link_to(other).expect("it is ready");
         frames::put_request(&mut link.requests, Head::of_node(id), request.args());

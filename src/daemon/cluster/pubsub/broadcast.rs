@@ -41,7 +41,7 @@ use crate::node::peers::broadcast::{CACHES, COMMITS, PendingPublish};
 use crate::node::peers::frames::{self, Head, Request, Response};
 use crate::node::peers::link::Listening;
 use crate::node::peers::survey::{Question, write_part};
-use crate::node::peers::{Peers, merge, messages};
+use crate::node::peers::{Cluster, Peers, merge, messages};
 use crate::node::pubsub::event_classes::EventClasses;
 use crate::node::pubsub::tracking::Writer;
 use crate::node::pubsub::{invalidation, notifications};
@@ -50,6 +50,7 @@ use crate::order::outcome::Outcome;
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
+use crate::script::Scripts;
 use crate::topology::map::NodeId;
 use crate::wire::number;
 use crate::wire::reply::{self, Reply};
@@ -260,7 +261,7 @@ pub fn on_link_lost(cx: &mut Cx<'_, Node>, lost: NodeId) {
         .peers()
         .is_some_and(|peers| peers.own.node != lost)
     {
-        invalidation::invalidate_all(cx.app);
+        invalidation::invalidate_all(&mut cx.app.clients, &mut cx.app.listeners);
     }
 }
 
@@ -270,7 +271,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     supply_scripts(cx.app);
     invalidate_after_elections(cx.app);
     if !has_all_reports(cx.app) {
-        invalidation::invalidate_all(cx.app);
+        invalidation::invalidate_all(&mut cx.app.clients, &mut cx.app.listeners);
     }
     let now = cx.net.now();
     give_up(cx, |_, publish| publish.until <= now);
@@ -283,9 +284,8 @@ fn is_message_of(publish: &PendingPublish, conn: ConnId) -> bool {
 }
 
 /// Whether a message of a client waits for the answers of other nodes.
-pub(super) fn has_pending_message(node: &Node, conn: ConnId) -> bool {
-    let mut publishes = node
-        .cluster
+pub(super) fn has_pending_message(cluster: &Cluster, conn: ConnId) -> bool {
+    let mut publishes = cluster
         .peers()
         .into_iter()
         .flat_map(|it| &it.broadcast.publishes);
@@ -328,22 +328,30 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>) {
         takeover::REQUEST => return takeover::receive(ctx, args),
         b"DISK" => {
             let sender = inbound::sender(ctx);
-            return condition::on_announced(ctx.node, ctx.conn, sender, args);
+            return condition::on_announced(
+                &mut ctx.node.engine,
+                &mut ctx.node.cluster,
+                ctx.conn,
+                sender,
+                args,
+            );
         }
         b"REACH" => return leader_transfer::on_reach(ctx, args.get(1).unwrap_or_default()),
         b"LOAN" => return turns::receive(ctx, args.get(1).unwrap_or_default()),
         exchange::REQUEST => return exchange::receive(ctx, args.get(1).unwrap_or_default()),
         b"LAYOUT" => {
             return crate::features::moves::announce::receive(
-                ctx.node,
+                &mut ctx.node.moves,
                 args.get(1).unwrap_or_default(),
             );
         }
         b"CONTENDED" => {
             let checksums = args.get(1).unwrap_or_default();
-            return contention::receive(ctx.node, ctx.net.now(), checksums);
+            return contention::receive(&mut ctx.node.loans, ctx.net.now(), checksums);
         }
-        b"LEADER" => return turns::on_leader(ctx.node, args.get(1).unwrap_or_default()),
+        b"LEADER" => {
+            return turns::on_leader(&mut ctx.node.cluster, args.get(1).unwrap_or_default());
+        }
         b"EVENT" => {
             let name = args.get(1).unwrap_or_default();
             let mut events = Notification::all();
@@ -363,7 +371,7 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>) {
             reply.int(1);
         }
         command if parse::is(command, "SCRIPT") => {
-            apply_script_command(ctx.node, args);
+            apply_script_command(&mut ctx.node.scripts, args);
             reply.int(1);
         }
         command if parse::is(command, "PUBLISH") && args.len() == 3 => {
@@ -386,7 +394,12 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>) {
             None => reply.error("ERR this request cannot be sent to a node"),
         },
     }
-    answer::respond(ctx.node, ctx.conn, request.head.id, Response::Reply(&out));
+    answer::respond(
+        &mut ctx.node.cluster,
+        ctx.conn,
+        request.head.id,
+        Response::Reply(&out),
+    );
 }
 
 /// The origin of a message on the present link. A sender that is not in the map yet has a number that no member has.
@@ -395,15 +408,15 @@ fn origin(ctx: &mut Context<'_, '_, '_>) -> NodeId {
 }
 
 /// Executes the SCRIPT command of another node.
-fn apply_script_command(node: &mut Node, args: Args<'_>) {
+fn apply_script_command(scripts: &mut Scripts, args: Args<'_>) {
     let subcommand = args.get(1).unwrap_or_default();
     match args.get(2) {
         Some(text) if parse::is(subcommand, "LOAD") => {
-            if let Err(reason) = node.scripts.add(text, false) {
+            if let Err(reason) = scripts.add(text, false) {
                 log::warn!("a script of another node cannot be compiled: {reason}");
             }
         }
-        _ => node.scripts.clear(),
+        _ => scripts.clear(),
     }
 }
 
@@ -415,7 +428,12 @@ fn listen(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) {
         has_caches: args.get(2) == Some(CACHES),
         wants_commits: args.iter().skip(2).any(|word| word == COMMITS),
     };
-    commit_notices::on_listen(ctx.node, ctx.conn, listening.wants_commits);
+    commit_notices::on_listen(
+        &mut ctx.node.engine,
+        &mut ctx.node.cluster,
+        ctx.conn,
+        listening.wants_commits,
+    );
     let (sender, conn) = (inbound::sender(ctx), ctx.conn);
     let Some(peers) = ctx.node.cluster.peers_mut() else {
         return;
@@ -473,7 +491,7 @@ fn has_all_reports(node: &mut Node) -> bool {
 pub fn on_invalidated(cx: &mut Cx<'_, Node>, flush: u64, encoded: &[u8]) {
     match messages::arguments(encoded) {
         Some(args) => invalidate(cx.app, flush, args.args().skip(1)),
-        None => invalidation::invalidate_all(cx.app),
+        None => invalidation::invalidate_all(&mut cx.app.clients, &mut cx.app.listeners),
     }
     invalidation::send(cx.app, &mut cx.net);
 }
@@ -481,15 +499,18 @@ pub fn on_invalidated(cx: &mut Cx<'_, Node>, flush: u64, encoded: &[u8]) {
 /// Another node has applied changes to these keys, each after the id of a request. If there are none, the request
 /// `flush` has changed any keys.
 fn invalidate(node: &mut Node, flush: u64, mut args: Args<'_>) {
-    let writer = |node: &Node, id| {
-        (node.cluster.peers()).map_or(Writer::NONE, |it| it.broadcast.own_writer(id))
-    };
+    let peers = node.cluster.peers();
+    let writer = |id| peers.map_or(Writer::NONE, |it| it.broadcast.own_writer(id));
     if args.is_empty() {
-        return invalidation::invalidate_all_by(node, writer(node, flush));
+        return invalidation::invalidate_all_by(
+            &mut node.clients,
+            &mut node.listeners,
+            writer(flush),
+        );
     }
     while let (Some(request), Some(key)) = (args.get(0), args.get(1)) {
-        let writer = writer(node, request.try_into().map_or(0, u64::from_le_bytes));
-        invalidation::invalidate(node, key, writer);
+        let writer = writer(request.try_into().map_or(0, u64::from_le_bytes));
+        invalidation::invalidate(&mut node.clients, &mut node.listeners, key, writer);
         args = args.skip(2);
     }
 }

@@ -124,7 +124,8 @@ pub(super) fn on_lost(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) {
 
 /// Interrupts the clients of this node that a lost PUBLISH or SPUBLISH would have reached.
 fn interrupt_channel(ctx: &mut Context<'_, '_, '_>, command: CommandId, channel: &[u8]) {
-    let mut subscribers = pubsub::subscribers_of(ctx.node, command, channel);
+    let mut subscribers =
+        pubsub::subscribers_of(&ctx.node.clients, &ctx.node.listeners, command, channel);
     // If the publisher subscribes too, its balancer has noted the gap, and still needs this connection for its replies.
     subscribers.remove(&ctx.conn);
     let subscribers = subscribers.into_iter().collect();
@@ -194,7 +195,7 @@ fn interrupt_subscribers(
 
 /// Disconnects subscribers that have a gap, or sends them the notice of a line format.
 fn interrupt(node: &mut Node, net: &mut Net<'_, Node>, mut subscribers: Vec<ConnId>, cause: &str) {
-    subscribers.retain(|&conn| !closing::has_begun(node, net, conn));
+    subscribers.retain(|&conn| !closing::has_begun(&node.clients, net, conn));
     if !subscribers.is_empty() {
         let count = subscribers.len();
         log::warn!("interrupting {count} subscribers: {cause}");
@@ -208,7 +209,7 @@ fn interrupt(node: &mut Node, net: &mut Net<'_, Node>, mut subscribers: Vec<Conn
         if matches!(format, ReplyFormat::Line | ReplyFormat::Json) && !client.is_guarded() {
             let notice = reply::encoded(format, |it| it.relay(MISSED));
             output::push(node, net, conn, &notice);
-        } else if client.is_guarded() && broadcast::has_pending_message(node, conn) {
+        } else if client.is_guarded() && broadcast::has_pending_message(&node.cluster, conn) {
             // Without the replies, its balancer would report these messages as lost, and so cause the next gap.
             net.call_later(Duration::ZERO, move |cx| {
                 broadcast::answer_pending_messages(cx, conn);

@@ -11,11 +11,12 @@ use std::collections::BTreeMap;
 
 use crate::command::glob::Glob;
 use crate::command::id::CommandId;
-use crate::node::Node;
 use crate::node::clients::client::SubscriptionKind;
 use crate::node::context::Context;
+use crate::node::peers::Cluster;
 use crate::node::peers::frames::{self, Head};
 use crate::node::pubsub::subscribers::PubSub;
+use crate::node::{Listeners, Node};
 use crate::wire::number;
 use crate::wire::request::Args;
 
@@ -29,8 +30,8 @@ const KINDS: [SubscriptionKind; 3] = [
 ];
 
 /// Announces the numbers of this node's subscribers that the other nodes do not have.
-pub fn announce(node: &mut Node) {
-    let (pubsub, Some(peers)) = (&mut node.listeners.pubsub, node.cluster.peers_mut()) else {
+pub fn announce(listeners: &mut Listeners, cluster: &mut Cluster) {
+    let (pubsub, Some(peers)) = (&mut listeners.pubsub, cluster.peers_mut()) else {
         return;
     };
     let changed = std::mem::take(pubsub.changed.get_or_insert_default());

@@ -6,7 +6,7 @@ use crate::command::glob::Glob;
 use crate::command::parse::{self, NOT_INTEGER};
 use crate::config::PATTERN_BYTES_MAX;
 use crate::exec::blocking;
-use crate::node::Node;
+use crate::node::Waiting;
 use crate::node::clients::answer;
 use crate::node::clients::blocked::Ending;
 use crate::node::clients::client::Client;
@@ -85,10 +85,10 @@ fn pubsub<T>(
 }
 
 /// The fields that end the line of a client whose request waits, or is a task.
-fn wait_of(node: &Node, client: &Client, now: Nanos) -> String {
-    let wait = (node.waiting.requests).get(Requester::of_session(client.conn));
-    let task = (node.waiting.tasks.first_of(client.conn)).map(|(&requester, task)| {
-        node.waiting.requests.get(requester).unwrap_or(Wait {
+fn wait_of(waiting: &Waiting, client: &Client, now: Nanos) -> String {
+    let wait = (waiting.requests).get(Requester::of_session(client.conn));
+    let task = (waiting.tasks.first_of(client.conn)).map(|(&requester, task)| {
+        waiting.requests.get(requester).unwrap_or(Wait {
             reason: Reason::Task,
             since: task.since,
         })
@@ -101,12 +101,18 @@ fn wait_of(node: &Node, client: &Client, now: Nanos) -> String {
 
 /// CLIENT LIST [filter value ...].
 fn list(ctx: &Context<'_, '_, '_>, options: Args<'_>) -> Result<Value, Vec<u8>> {
-    let (filter, now) = (Filter::of_list(ctx.node, options)?, ctx.net.now());
+    let (filter, now) = (
+        Filter::of_list(&ctx.node.access, &ctx.node.config, options)?,
+        ctx.net.now(),
+    );
     let line = |client: &Client| {
         let awaits_elements = ctx.node.waiting.blocked.commands.contains_key(&client.conn);
-        client.describe(ctx.net, awaits_elements) + &wait_of(ctx.node, client, now) + "\n"
+        client.describe(ctx.net, awaits_elements) + &wait_of(&ctx.node.waiting, client, now) + "\n"
     };
-    let lines: String = filter.select(ctx.node, now, ctx.conn).map(line).collect();
+    let lines: String = filter
+        .select(&ctx.node.clients, &ctx.node.waiting, now, ctx.conn)
+        .map(line)
+        .collect();
     Ok(Value::Bulk(lines.into_bytes()))
 }
 
@@ -116,8 +122,13 @@ fn kill(
     options: Args<'_>,
     closes: &mut bool,
 ) -> Result<Value, Vec<u8>> {
-    let filter = Filter::of_kill(ctx.node, options)?;
-    let selected = filter.select(ctx.node, ctx.net.now(), ctx.conn);
+    let filter = Filter::of_kill(&ctx.node.access, &ctx.node.config, options)?;
+    let selected = filter.select(
+        &ctx.node.clients,
+        &ctx.node.waiting,
+        ctx.net.now(),
+        ctx.conn,
+    );
     let selected: Vec<ConnId> = selected.map(|client| client.conn).collect();
     for &conn in &selected {
         match conn == ctx.conn {
@@ -153,6 +164,6 @@ fn end_wait(ctx: &mut Context<'_, '_, '_>, conn: ConnId, with_error: bool) -> bo
             error.map_or(Ending::Timeout, Ending::Error),
         );
     }
-    wait::end_standalone(ctx.node, ctx.net, conn, with_error)
+    wait::end_standalone(&mut ctx.node.clients, ctx.net, conn, with_error)
         || wait::unblock(ctx, conn, with_error)
 }

@@ -9,9 +9,10 @@ use std::time::Duration;
 use crate::cluster::forwarding::forward;
 use crate::command::ranges::{Ranges, Slots};
 use crate::command::route::Owners;
-use crate::node::Node;
-use crate::node::peers::Peers;
+use crate::node::clients::client::Clients;
 use crate::node::peers::frames::{self, Head};
+use crate::node::peers::{Cluster, Peers};
+use crate::node::{Config, Engine, Node};
 use crate::topology::map::{META, Member, NodeId};
 use crate::wire::number;
 use crate::wire::request::{Args, OwnedArgs};
@@ -31,8 +32,8 @@ fn ranges(owners: &Owners) -> Ranges {
 }
 
 /// Whether each key is in the shard that the [`routes`] name.
-pub fn are_routes_exact(node: &Node) -> bool {
-    node.engine
+pub fn are_routes_exact(engine: &Engine) -> bool {
+    engine
         .owners()
         .layout()
         .is_none_or(|it| it.moves.is_empty() && it.to.pinned.is_empty() && it.to.stayed.is_empty())
@@ -108,8 +109,8 @@ pub fn routes(node: &Node) -> [(&'static str, Vec<String>); 3] {
 ///
 /// They must not take the places of other clients. And a client's first connection must not time out while it uses
 /// another one.
-pub fn spare_clients(node: &Node) -> i64 {
-    let options = &node.config.options;
+pub fn spare_clients(clients: &Clients, config: &Config) -> i64 {
+    let options = &config.options;
     let is_limited = options.clients_per_address_max > 0
         || options.idle_timeout.is_some_and(|it| it < IDLE_TIMEOUT_MIN);
     let places = if is_limited {
@@ -117,13 +118,13 @@ pub fn spare_clients(node: &Node) -> i64 {
     } else {
         options.clients_max / 2
     };
-    places as i64 - node.clients.admitted_count() as i64
+    places as i64 - clients.admitted_count() as i64
 }
 
 /// At every tick: sends the shards that this node leads on the links that lack them, unless every member has all
 /// shards.
-pub fn announce(node: &mut Node) {
-    let (keyspace, Some(peers)) = (&node.engine.keyspace, node.cluster.peers_mut()) else {
+pub fn announce(engine: &Engine, cluster: &mut Cluster) {
+    let (keyspace, Some(peers)) = (&engine.keyspace, cluster.peers_mut()) else {
         return;
     };
     let led = keyspace
@@ -154,8 +155,8 @@ pub fn announce(node: &mut Node) {
 }
 
 /// LEADS: replaces the shards that a member has announced.
-pub fn on_announced(node: &mut Node, sender: Option<NodeId>, args: Args<'_>) {
-    let (Some(sender), Some(peers)) = (sender, node.cluster.peers_mut()) else {
+pub fn on_announced(cluster: &mut Cluster, sender: Option<NodeId>, args: Args<'_>) {
+    let (Some(sender), Some(peers)) = (sender, cluster.peers_mut()) else {
         return;
     };
     let numbers: Vec<Option<u64>> = args.skip(1).iter().map(number::parse_u64).collect();

@@ -25,11 +25,10 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use crate::command::id::CommandId;
-use crate::node::Node;
-use crate::node::clients::client::Client;
-use crate::node::peers::Peers;
+use crate::node::clients::client::{Client, Clients};
 use crate::node::peers::frames::{self, Head};
 use crate::node::peers::notices::{Notices, Tolerance};
+use crate::node::peers::{Cluster, Peers};
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
 use crate::wire::request::OwnedArgs;
@@ -82,8 +81,8 @@ pub(super) fn may_be_harmed(notices: &Notices, client: &Client) -> bool {
 }
 
 /// A connection has ended. node-redis closes the one for sharded subscriptions after its last one.
-pub(super) fn on_closed(node: &mut Node, conn: ConnId) {
-    let (Some(peers), Some(client)) = (node.cluster.peers_mut(), node.clients.get(conn)) else {
+pub(super) fn on_closed(clients: &Clients, cluster: &mut Cluster, conn: ConnId) {
+    let (Some(peers), Some(client)) = (cluster.peers_mut(), clients.get(conn)) else {
         return;
     };
     let notices = &mut peers.notices;
@@ -91,7 +90,7 @@ pub(super) fn on_closed(node: &mut Node, conn: ConnId) {
         && notices.listeners.contains_key(&conn)
         && let Some(host) = host_of(client)
     {
-        let is_there = |it: &&ConnId| node.clients.get(**it).and_then(host_of) == Some(host);
+        let is_there = |it: &&ConnId| clients.get(**it).and_then(host_of) == Some(host);
         notices
             .fragile
             .unsubscribed
@@ -101,8 +100,8 @@ pub(super) fn on_closed(node: &mut Node, conn: ConnId) {
 }
 
 /// At every tick, before messages are sent: finds such programs among the listeners, and reports them.
-pub(super) fn tick(now: Nanos, node: &mut Node) {
-    let Some(peers) = node.cluster.peers_mut() else {
+pub(super) fn tick(now: Nanos, clients: &Clients, cluster: &mut Cluster) {
+    let Some(peers) = cluster.peers_mut() else {
         return;
     };
     return_reports(peers);
@@ -110,7 +109,7 @@ pub(super) fn tick(now: Nanos, node: &mut Node) {
     if peers.ticks < RETURN_TICKS {
         let fragile = &mut notices.fragile;
         let is_reported = |conn: &&ConnId| {
-            let host = node.clients.get(**conn).and_then(host_of);
+            let host = clients.get(**conn).and_then(host_of);
             host.is_some_and(|it| fragile.hosts.contains_key(&(it, Tolerance::Never)))
         };
         let returned: Vec<ConnId> = notices
@@ -125,7 +124,7 @@ pub(super) fn tick(now: Nanos, node: &mut Node) {
         return;
     }
     let limit = |conn: &ConnId| {
-        let client = node.clients.get(*conn)?;
+        let client = clients.get(*conn)?;
         if client.modes.allow_stale_reads || notices.fragile.unsubscribed.contains(conn) {
             return Some((host_of(client)?, Tolerance::Never));
         }

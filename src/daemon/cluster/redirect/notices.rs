@@ -25,13 +25,13 @@ use crate::cluster::peers::inbound;
 use crate::command::id::CommandId;
 use crate::command::parse::{self, SYNTAX};
 use crate::command::ranges::MAIN;
-use crate::node::clients::client::Client;
+use crate::node::clients::client::{Client, Clients};
 use crate::node::clients::output;
 use crate::node::context::{Context, Flow};
-use crate::node::peers::Peers;
 use crate::node::peers::frames::{self, Head};
 use crate::node::peers::notices::{Notices, Table};
-use crate::node::{Node, Stopping};
+use crate::node::peers::{Cluster, Peers};
+use crate::node::{Config, Node, Stopping};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
@@ -71,12 +71,12 @@ fn has_library(client: &Client, name: &[u8]) -> bool {
 }
 
 /// Whether `cluster-redirects` names a client: by the beginning of its library or its name.
-pub(super) fn is_named(node: &Node, client: &Client) -> bool {
+pub(super) fn is_named(config: &Config, client: &Client) -> bool {
     let labels = client.connection.labels.as_deref();
     let has_label = |name: &[u8]| {
         labels.is_some_and(|it| it.library.starts_with(name) || it.name.starts_with(name))
     };
-    let names = node.config.values.get("cluster-redirects").split(',');
+    let names = config.values.get("cluster-redirects").split(',');
     (names.map(str::trim)).any(|name| name == "*" || !name.is_empty() && has_label(name.as_bytes()))
 }
 
@@ -206,9 +206,9 @@ fn is_due(notices: &Notices, client: &Client, version: u64) -> bool {
 }
 
 /// Whether a listener gets no message for the current change.
-fn is_withheld(node: &Node, peers: &Peers, conn: ConnId, client: &Client) -> bool {
+fn is_withheld(config: &Config, peers: &Peers, conn: ConnId, client: &Client) -> bool {
     let notices = &peers.notices;
-    let is_for_all = notices.is_departing() || node.config.values.get("cluster-notices") == "all";
+    let is_for_all = notices.is_departing() || config.values.get("cluster-notices") == "all";
     // node-redis splits an address at its first colon.
     let mut members = peers.map.iter().flat_map(|map| map.nodes.values());
     !is_for_all && node_redis::is_possible(notices, conn, client)
@@ -221,7 +221,8 @@ fn needs_turn(node: &Node, conn: ConnId) -> bool {
     let (Some(peers), Some(client)) = (node.cluster.peers(), node.clients.get(conn)) else {
         return false;
     };
-    node_redis::is_possible(&peers.notices, conn, client) && !is_withheld(node, peers, conn, client)
+    node_redis::is_possible(&peers.notices, conn, client)
+        && !is_withheld(&node.config, peers, conn, client)
 }
 
 fn push(cx: &mut Cx<'_, Node>, conns: &[ConnId]) {
@@ -244,7 +245,7 @@ fn push(cx: &mut Cx<'_, Node>, conns: &[ConnId]) {
             false => &usual,
         };
         let Some(message) =
-            (message.as_ref()).filter(|_| !is_withheld(cx.app, peers, conn, client))
+            (message.as_ref()).filter(|_| !is_withheld(&cx.app.config, peers, conn, client))
         else {
             continue;
         };
@@ -263,10 +264,10 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     if cx.app.cluster.is_none() || cx.app.engine.is_loading() {
         return;
     }
-    masters::announce(cx.app);
+    masters::announce(&cx.app.engine, &mut cx.app.cluster);
     compare(cx);
     let now = cx.net.now();
-    node_redis::tick(now, cx.app);
+    node_redis::tick(now, &cx.app.clients, &mut cx.app.cluster);
     let is_stopping = cx.app.lifecycle.stopping != Stopping::No;
     let Some(peers) = cx.app.cluster.peers_mut() else {
         return;
@@ -287,7 +288,7 @@ fn must_wait(now: Nanos, node: &Node, conn: ConnId) -> bool {
     node.waiting.blocked.commands.contains_key(&conn)
         || node_redis::is_too_new(now, &peers.notices, client)
         || needs_turn(node, conn)
-            && is_named(node, client)
+            && is_named(&node.config, client)
             && node_redis::may_follow_moved(now, &peers.notices, client)
 }
 
@@ -345,7 +346,7 @@ pub fn accepts_input(cx: &mut Cx<'_, Node>, data: &[u8], is_between: bool) -> bo
         && is_between
     {
         // A client that always has a blocking command gets its message only here.
-        let (now, is_redirected) = (cx.net.now(), is_named(node, client));
+        let (now, is_redirected) = (cx.net.now(), is_named(&node.config, client));
         if !needs_turn(node, conn)
             || !is_redirected
                 && (node.cluster.peers_mut()).is_some_and(|it| turns::take_at_once(now, it))
@@ -415,9 +416,9 @@ fn accepts_ioredis(cx: &mut Cx<'_, Node>, data: &[u8], is_between: bool) -> bool
 }
 
 /// A connection has ended. ioredis reads the slots, and asks Sentinel, on one that it closes afterwards.
-pub fn on_closed(node: &mut Node, conn: ConnId) {
-    node_redis::on_closed(node, conn);
-    let (Some(peers), Some(client)) = (node.cluster.peers_mut(), node.clients.get(conn)) else {
+pub fn on_closed(clients: &Clients, cluster: &mut Cluster, conn: ConnId) {
+    node_redis::on_closed(clients, cluster, conn);
+    let (Some(peers), Some(client)) = (cluster.peers_mut(), clients.get(conn)) else {
         return;
     };
     let notices = &mut peers.notices;
@@ -465,11 +466,11 @@ pub fn receive(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> bool {
     match args.at(0) {
         b"LEADS" => {
             let sender = inbound::sender(ctx);
-            masters::on_announced(ctx.node, sender, args);
+            masters::on_announced(&mut ctx.node.cluster, sender, args);
         }
         b"HOSTS" => {
             let sender = inbound::sender(ctx);
-            on_hosts(ctx.net.now(), ctx.node, sender, args);
+            on_hosts(ctx.net.now(), &mut ctx.node.cluster, sender, args);
         }
         _ => return false,
     }
@@ -477,8 +478,8 @@ pub fn receive(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> bool {
 }
 
 /// HOSTS: adds the addresses that another member knows, and its [turns].
-fn on_hosts(now: Nanos, node: &mut Node, sender: Option<NodeId>, args: Args<'_>) {
-    let Some(peers) = node.cluster.peers_mut() else {
+fn on_hosts(now: Nanos, cluster: &mut Cluster, sender: Option<NodeId>, args: Args<'_>) {
+    let Some(peers) = cluster.peers_mut() else {
         return;
     };
     let parse = |word: &[u8]| str::from_utf8(word).ok()?.parse::<IpAddr>().ok();

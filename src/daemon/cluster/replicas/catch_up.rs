@@ -16,7 +16,7 @@ use crate::features::loans::poll::{self, Question};
 use crate::node::context::{Context, Flow};
 use crate::node::peers::gathering::Topic;
 use crate::node::peers::messages::Message;
-use crate::node::peers::{NO_COMMAND, frames, merge};
+use crate::node::peers::{Cluster, NO_COMMAND, frames, merge};
 use crate::node::{Node, dump};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
@@ -68,10 +68,10 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, shard: u16) -> Flow {
 
 /// Begins the [snapshots for a client](dump::begin_snapshots), and then calls `then`.
 pub fn begin(cx: &mut Cx<'_, Node>, conn: ConnId, then: Then) {
-    if let Err(text) = dump::check_replicas(cx.app) {
+    if let Err(text) = dump::check_replicas(&cx.app.engine) {
         return then(cx, Err(text));
     }
-    let stage = if can_ask_leaders(cx.app) {
+    let stage = if can_ask_leaders(&cx.app.cluster) {
         Stage::Indices(ask_indices(cx))
     } else if cx.app.leads_all_shards() {
         Stage::Entries(Vec::new())
@@ -89,8 +89,8 @@ pub fn begin(cx: &mut Cx<'_, Node>, conn: ConnId, then: Then) {
     run(cx, catch_up);
 }
 
-fn can_ask_leaders(node: &Node) -> bool {
-    node.cluster.is_some() && node.cluster.is_cluster_upgraded()
+fn can_ask_leaders(cluster: &Cluster) -> bool {
+    cluster.is_some() && cluster.is_cluster_upgraded()
 }
 
 fn run(cx: &mut Cx<'_, Node>, mut catch_up: CatchUp) {
@@ -105,7 +105,7 @@ fn run(cx: &mut Cx<'_, Node>, mut catch_up: CatchUp) {
     };
     give_up_cut(cx, catch_up.cut.take());
     if result.is_err() {
-        dump::cancel(cx.app, catch_up.conn);
+        dump::cancel(&mut cx.app.engine, &mut cx.app.waiting, catch_up.conn);
     }
     (catch_up.then)(cx, result);
 }
@@ -115,7 +115,7 @@ fn advance(cx: &mut Cx<'_, Node>, catch_up: &mut CatchUp) -> Result<bool, String
     loop {
         catch_up.stage = match &catch_up.stage {
             Stage::Indices(poll) => {
-                let Some(replies) = take_replies(cx.app, *poll)? else {
+                let Some(replies) = take_replies(&mut cx.app.cluster, *poll)? else {
                     return Ok(false);
                 };
                 catch_up.applied_since = cx.net.now();
@@ -147,14 +147,16 @@ fn advance(cx: &mut Cx<'_, Node>, catch_up: &mut CatchUp) -> Result<bool, String
                         Ok(false)
                     };
                 }
-                let needs_cut = can_ask_leaders(cx.app) && cx.app.has_loans();
+                let needs_cut = can_ask_leaders(&cx.app.cluster) && cx.app.has_loans();
                 if needs_cut && catch_up.cut.is_none() {
                     // Also keeps other snapshots from beginning for a while.
-                    if !dump::can_begin(cx.app) || !cx.app.engine.prepare_cut() {
+                    if !dump::can_begin(&cx.app.engine, &cx.app.waiting)
+                        || !cx.app.engine.prepare_cut()
+                    {
                         return Ok(false);
                     }
                     Stage::Cut(ask_main(cx, &[b"BACKUP", b"CUT", b"BEGIN"]))
-                } else if dump::can_begin(cx.app) {
+                } else if dump::can_begin(&cx.app.engine, &cx.app.waiting) {
                     dump::begin_snapshots(cx.app, catch_up.conn)?;
                     match catch_up.cut.take() {
                         Some(cut) => {
@@ -169,14 +171,16 @@ fn advance(cx: &mut Cx<'_, Node>, catch_up: &mut CatchUp) -> Result<bool, String
                 }
             }
             Stage::Cut(poll) => {
-                let Some(replies) = take_replies(cx.app, *poll)? else {
+                let Some(replies) = take_replies(&mut cx.app.cluster, *poll)? else {
                     return Ok(false);
                 };
                 let cut = replies.first().and_then(merge::text).unwrap_or_default();
                 catch_up.cut = Some(cut.to_vec());
                 Stage::Indices(ask_indices(cx))
             }
-            Stage::Confirmation(poll) => return Ok(take_replies(cx.app, *poll)?.is_some()),
+            Stage::Confirmation(poll) => {
+                return Ok(take_replies(&mut cx.app.cluster, *poll)?.is_some());
+            }
         };
     }
 }
@@ -203,25 +207,23 @@ fn ask_main(cx: &mut Cx<'_, Node>, words: &[&[u8]]) -> u64 {
 }
 
 fn ask(cx: &mut Cx<'_, Node>, questions: Vec<Question>) -> u64 {
-    poll::begin(cx.app, &mut cx.net, (Topic::CatchUp, 0), questions)
+    poll::begin(
+        &mut cx.app.cluster,
+        &mut cx.net,
+        (Topic::CatchUp, 0),
+        questions,
+    )
 }
 
 /// Ends a poll that is complete, and returns its replies.
 ///
 /// # Errors
 /// The most severe error among them.
-fn take_replies(node: &mut Node, token: u64) -> Result<Option<Vec<Value>>, String> {
-    if node
-        .cluster
-        .poll(token)
-        .is_some_and(|poll| !poll.is_complete())
-    {
+fn take_replies(cluster: &mut Cluster, token: u64) -> Result<Option<Vec<Value>>, String> {
+    if cluster.poll(token).is_some_and(|poll| !poll.is_complete()) {
         return Ok(None);
     }
-    let poll = node
-        .cluster
-        .end_poll(token)
-        .expect("only its owner ends a poll");
+    let poll = cluster.end_poll(token).expect("only its owner ends a poll");
     let replies = poll
         .values()
         .map_err(|(_, text)| String::from_utf8_lossy(&text).into_owned())?;

@@ -5,7 +5,9 @@
 
 use std::time::Duration;
 
-use crate::node::Node;
+use crate::node::clients::client::Clients;
+use crate::node::peers::Cluster;
+use crate::node::{Engine, Node};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
@@ -14,26 +16,25 @@ use crate::reactor::timer::Nanos;
 const CHECK_TICKS: u64 = 100;
 
 /// Requests each commit at once from all leaders, at least until the next check.
-pub fn want(node: &mut Node) {
-    if let Some(peers) = node.cluster.peers_mut() {
+pub fn want(cluster: &mut Cluster) {
+    if let Some(peers) = cluster.peers_mut() {
         peers.commits.are_wanted = true;
     }
 }
 
 /// Ends that request unless a client has sent `READONLY`. A full node repeats it in each turn.
-pub fn tick(node: &mut Node) {
-    if let Some(peers) = node
-        .cluster
+pub fn tick(clients: &Clients, cluster: &mut Cluster) {
+    if let Some(peers) = cluster
         .peers_mut()
         .filter(|it| it.ticks.is_multiple_of(CHECK_TICKS))
     {
-        peers.commits.are_wanted = node.clients.iter().any(|it| it.modes.allow_stale_reads);
+        peers.commits.are_wanted = clients.iter().any(|it| it.modes.allow_stale_reads);
     }
 }
 
 /// Notes whether the node that has opened the link `conn` needs commits at once.
-pub fn on_listen(node: &mut Node, conn: ConnId, wants_commits: bool) {
-    let (keyspace, Some(peers)) = (&mut node.engine.keyspace, node.cluster.peers_mut()) else {
+pub fn on_listen(engine: &mut Engine, cluster: &mut Cluster, conn: ConnId, wants_commits: bool) {
+    let (keyspace, Some(peers)) = (&mut engine.keyspace, cluster.peers_mut()) else {
         return;
     };
     peers.commits.listeners.retain(|&it| it != conn);

@@ -4,15 +4,15 @@
 //! have a timer of their own. Leases stay safe while the timeout changes: see the module `shard::lease`.
 
 use crate::config::address::Address;
-use crate::node::Node;
+use crate::node::{Config, Node};
 use crate::reactor::app::Cx;
 use crate::shard::Shard;
 use crate::shard::state::{ELECTION_TICKS, TICK_NANOS};
 use crate::topology::map::{NodeId, ReplicaId};
 
 /// The election timeout in ticks of the node, rounded up.
-pub fn timeout_ticks(node: &Node) -> u64 {
-    let timeout = node.config.options.busy.election_timeout;
+pub fn timeout_ticks(config: &Config) -> u64 {
+    let timeout = config.options.busy.election_timeout;
     (timeout.as_nanos() as u64).div_ceil(TICK_NANOS)
 }
 

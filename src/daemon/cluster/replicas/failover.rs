@@ -18,14 +18,15 @@ use crate::command::parse::{self, SYNTAX};
 use crate::compact::CollectMap;
 use crate::config::address::Address;
 use crate::exec::command::NO_CLUSTER;
-use crate::node::Node;
 use crate::node::clients::message::{Message, TaskResult};
 use crate::node::context::{Context, Flow, LateReply};
 use crate::node::peers::{Failover, Peers};
+use crate::node::{Engine, Node};
 use crate::reactor::app::Cx;
 use crate::reactor::timer::Nanos;
 use crate::topology::map::{Map, Member, NodeId, ReplicaId};
 use crate::wire::number;
+use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 
 use crate::cluster::members::{bootstrap, membership};
@@ -124,7 +125,7 @@ pub fn failover(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     }
     match Request::parse(args.skip(1)) {
         Ok(Some(request)) => begin(ctx, &request),
-        Ok(None) => syntax_error(ctx),
+        Ok(None) => syntax_error(&mut ctx.reply),
         Err(text) => ctx.error(text),
     }
 }
@@ -147,12 +148,12 @@ pub fn cluster_failover(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     match args.len() == 2 || request.is_forced {
         true => begin(ctx, &request),
         false if is("TAKEOVER") => ctx.error(NO_TAKEOVER),
-        false => syntax_error(ctx),
+        false => syntax_error(&mut ctx.reply),
     }
 }
 
-fn syntax_error(ctx: &mut Context<'_, '_, '_>) -> Flow {
-    ctx.reply.error_bytes(&SYNTAX.text);
+fn syntax_error(reply: &mut Reply<'_>) -> Flow {
+    reply.error_bytes(&SYNTAX.text);
     Flow::Continue
 }
 
@@ -161,17 +162,23 @@ fn begin(ctx: &mut Context<'_, '_, '_>, request: &Request) -> Flow {
     let Some(peers) = node.cluster.peers() else {
         return ctx.error(NO_REPLICAS);
     };
-    let Some(map) = peers.map.as_ref().filter(|_| !route::has_no_map(node)) else {
+    let Some(map) = peers
+        .map
+        .as_ref()
+        .filter(|_| !route::has_no_map(&node.cluster))
+    else {
         return bootstrap::refuse(ctx);
     };
     if peers.transfers.is_failing_over() {
         return ctx.error(IN_PROGRESS);
     }
-    let leaders = match choose(node, peers, map, &request.choice) {
+    let leaders = match choose(&node.engine, peers, map, &request.choice) {
         Ok(leaders) => leaders,
         Err(text) => return ctx.error(text),
     };
-    let former = leaders.keys().map(|&it| (it, leader(node, map, it)));
+    let former = leaders
+        .keys()
+        .map(|&it| (it, leader(&node.engine, map, it)));
     let timeout = TIMEOUT + SHARD_TIMEOUT * u32::from(map.shards);
     let failover = Failover {
         conn: Some(ctx.conn),
@@ -193,22 +200,22 @@ fn after(now: Nanos, time: Duration) -> Nanos {
 }
 
 /// The node that leads a shard; if that is unknown here, the one that the map prefers.
-fn leader(node: &Node, map: &Map, shard: u16) -> NodeId {
-    let known = node.engine.keyspace.leader(shard).map(ReplicaId);
+fn leader(engine: &Engine, map: &Map, shard: u16) -> NodeId {
+    let known = engine.keyspace.leader(shard).map(ReplicaId);
     let replica = known.or_else(|| map.voters(shard).first().copied());
     replica.map_or(0, ReplicaId::node)
 }
 
 /// The new leader of each shard that is concerned; none for [`Choice::Balanced`].
 fn choose(
-    node: &Node,
+    engine: &Engine,
     peers: &Peers,
     map: &Map,
     choice: &Choice,
 ) -> Result<BTreeMap<u16, NodeId>, &'static str> {
     let target = match choice {
         Choice::Balanced => return Ok(BTreeMap::new()),
-        Choice::Others => return choose_others(node, peers, map),
+        Choice::Others => return choose_others(engine, peers, map),
         Choice::Own => peers.own.node,
         Choice::At(address) => {
             let is_at = |member: &Member| {
@@ -232,21 +239,21 @@ fn choose(
 /// Spreads the shards of one node over the others: those of this node, or if it leads none, those of the leader of the
 /// first shard.
 fn choose_others(
-    node: &Node,
+    engine: &Engine,
     peers: &Peers,
     map: &Map,
 ) -> Result<BTreeMap<u16, NodeId>, &'static str> {
     let mut counts: BTreeMap<NodeId, usize> = BTreeMap::new();
     for shard in 0..map.shards {
-        *counts.entry(leader(node, map, shard)).or_default() += 1;
+        *counts.entry(leader(engine, map, shard)).or_default() += 1;
     }
     let source = match counts.contains_key(&peers.own.node) {
         true => peers.own.node,
-        false => leader(node, map, 0),
+        false => leader(engine, map, 0),
     };
     let mut leaders = BTreeMap::new();
     let shards = map.every_placement().map(|(shard, _)| shard);
-    for shard in shards.filter(|&shard| leader(node, map, shard) == source) {
+    for shard in shards.filter(|&shard| leader(engine, map, shard) == source) {
         let others = map.voters(shard).iter().map(|replica| replica.node());
         let others = others.filter(|&other| other != source && can_lead(peers, map, other));
         let is_indexing = |other| match other == peers.own.node {
@@ -327,7 +334,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
         return;
     }
     let is_recorded = is_recorded(map, &failover.leaders);
-    if is_recorded && has_arrived(node, peers, map, failover) {
+    if is_recorded && has_arrived(&node.engine, peers, map, failover) {
         return finish(cx, TaskResult::Ok, None);
     }
     if now >= failover.until {
@@ -353,7 +360,12 @@ fn request(cx: &mut Cx<'_, Node>, epoch: u64, leaders: &BTreeMap<u16, NodeId>) {
     let words: Vec<String> = numbers.map(|number| number.to_string()).collect();
     let mut args = vec![&b"REPL"[..], b"LEADERS"];
     args.extend(words.iter().map(String::as_bytes));
-    membership::request(cx.app, cx.net.now(), &args);
+    membership::request(
+        &mut cx.app.clients,
+        &mut cx.app.cluster,
+        cx.net.now(),
+        &args,
+    );
 }
 
 fn is_preferred(map: &Map, shard: u16, node: NodeId) -> bool {
@@ -372,8 +384,8 @@ fn is_recorded(map: &Map, leaders: &BTreeMap<u16, NodeId>) -> bool {
 }
 
 /// Whether the shards of a failover are led by the replicas that the map prefers, as far as this node can see.
-fn has_arrived(node: &Node, peers: &Peers, map: &Map, failover: &Failover) -> bool {
-    let keyspace = &node.engine.keyspace;
+fn has_arrived(engine: &Engine, peers: &Peers, map: &Map, failover: &Failover) -> bool {
+    let keyspace = &engine.keyspace;
     map.every_placement().all(|(shard, placement)| {
         let preferred = placement.replicas[0];
         let is_concerned = match failover.leaders.is_empty() {

@@ -17,12 +17,11 @@
 //! Each node announces its [condition](crate::node::peers::condition), so that no leadership is transferred to an
 //! impaired one. A node that cannot go on accepts one whose disk works again.
 
-use crate::engine::Engine;
-use crate::node::clients::held::Held;
+use crate::node::Engine;
 use crate::node::context::Context;
 use crate::node::peers::frames::{self, Head};
-use crate::node::peers::{Peers, Transfer};
-use crate::node::{Node, Stopping};
+use crate::node::peers::{Cluster, Peers, Transfer};
+use crate::node::{Lifecycle, Node, Stopping};
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::{Map, ReplicaId, shard_name};
 use crate::wire::number;
@@ -50,9 +49,9 @@ enum When {
 }
 
 /// Starts to transfer a shard to another replica, unless a transfer is in progress.
-pub fn begin(node: &mut Node, shard: u16, to: u64) {
-    let transferee = node.cluster.describe(ReplicaId(to).node());
-    let Some(peers) = node.cluster.peers_mut() else {
+pub fn begin(cluster: &mut Cluster, shard: u16, to: u64) {
+    let transferee = cluster.describe(ReplicaId(to).node());
+    let Some(peers) = cluster.peers_mut() else {
         return;
     };
     if peers.transfers.current.is_none() {
@@ -70,16 +69,16 @@ pub fn begin(node: &mut Node, shard: u16, to: u64) {
 }
 
 /// Whether the disk of this node is full or slow, a value file is damaged, or the node is about to stop.
-fn is_impaired(node: &Node) -> bool {
-    node.engine.is_disk_impaired()
-        || node.engine.value_damage().is_some()
-        || matches!(node.lifecycle.stopping, Stopping::HandingOver(_))
+fn is_impaired(engine: &Engine, lifecycle: &Lifecycle) -> bool {
+    engine.is_disk_impaired()
+        || engine.value_damage().is_some()
+        || matches!(lifecycle.stopping, Stopping::HandingOver(_))
 }
 
 /// Whether this node should lead no shard.
 fn gives_up_all(node: &Node) -> bool {
     let is_behind = |peers: &Peers| peers.transfers.reach.is_behind();
-    is_impaired(node) || node.cluster.peers().is_some_and(is_behind)
+    is_impaired(&node.engine, &node.lifecycle) || node.cluster.peers().is_some_and(is_behind)
 }
 
 /// Several times a second: transfers a shard that another replica should lead.
@@ -98,7 +97,7 @@ pub fn tick(node: &mut Node, map: &Map) {
         return;
     }
     if let Some((shard, to)) = next(node, map, When::Now) {
-        begin(node, shard, to);
+        begin(&mut node.cluster, shard, to);
     }
 }
 
@@ -114,7 +113,10 @@ pub fn has_more(node: &Node) -> bool {
 
 /// The next shard to transfer, and the replica that should lead it.
 fn next(node: &Node, map: &Map, when: When) -> Option<(u16, u64)> {
-    let (is_impaired, gives_up_all) = (is_impaired(node), gives_up_all(node));
+    let (is_impaired, gives_up_all) = (
+        is_impaired(&node.engine, &node.lifecycle),
+        gives_up_all(node),
+    );
     let peers = node.cluster.peers()?;
     let is_urgent = node.engine.is_disk_stuck() || node.lifecycle.stopping != Stopping::No;
     let can_lead = |id: &u64| {
@@ -204,7 +206,10 @@ pub fn on_reach(ctx: &mut Context<'_, '_, '_>, count: &[u8]) {
 
 /// At every tick and at the end of every turn: moves the present transfer on.
 pub fn advance(node: &mut Node) {
-    let (timeout, is_impaired) = (election::timeout_ticks(node), is_impaired(node));
+    let (timeout, is_impaired) = (
+        election::timeout_ticks(&node.config),
+        is_impaired(&node.engine, &node.lifecycle),
+    );
     let (engine, Some(peers)) = (&mut node.engine, node.cluster.peers_mut()) else {
         return;
     };
@@ -241,7 +246,7 @@ pub fn advance(node: &mut Node) {
 
 /// Whether the pending commands of a shard are left to the transferee. Raft accepts no entries during a transfer, and
 /// one that fails costs the shard its leader.
-fn can_leave_pending(engine: &Engine<Held>, shard: u16, to: u64) -> bool {
+fn can_leave_pending(engine: &Engine, shard: u16, to: u64) -> bool {
     let replica = &engine.keyspace.shards()[engine.keyspace.index_of(shard)];
     let mut followers = replica.followers().into_iter();
     engine.is_disk_impaired()
@@ -253,7 +258,7 @@ fn can_leave_pending(engine: &Engine<Held>, shard: u16, to: u64) -> bool {
 fn continue_handover(node: &mut Node) {
     let map = node.cluster.peers().and_then(|peers| peers.map.as_ref());
     if let Some((shard, to)) = map.and_then(|map| next(node, map, When::Now)) {
-        begin(node, shard, to);
+        begin(&mut node.cluster, shard, to);
         advance(node);
     }
 }

@@ -8,9 +8,9 @@
 use std::collections::BTreeSet;
 
 use crate::config::address::Address;
-use crate::node::Node;
-use crate::node::peers::Peers;
+use crate::node::peers::{Cluster, Peers};
 use crate::node::pubsub;
+use crate::node::{Config, Engine, Node};
 use crate::reactor::app::Cx;
 use crate::topology::map::{Map, NodeId, ReplicaId};
 
@@ -18,8 +18,8 @@ use crate::cluster::forwarding::forward;
 use crate::cluster::route;
 
 /// The names under which clients find the cluster.
-pub fn names(node: &Node) -> impl Iterator<Item = &str> {
-    let names = node.config.values.get("sentinel-name").split(',');
+pub fn names(config: &Config) -> impl Iterator<Item = &str> {
+    let names = config.values.get("sentinel-name").split(',');
     names.map(str::trim).filter(|name| !name.is_empty())
 }
 
@@ -32,7 +32,10 @@ fn has_quorum(peers: &Peers, map: &Map) -> bool {
 
 /// The member that clients should use; `None` if this node reaches no majority.
 pub fn master(node: &Node) -> Option<NodeId> {
-    let peers = node.cluster.peers().filter(|_| !route::has_no_map(node))?;
+    let peers = node
+        .cluster
+        .peers()
+        .filter(|_| !route::has_no_map(&node.cluster))?;
     let map = peers.map.as_ref().filter(|map| has_quorum(peers, map))?;
     // Without a replica, this node only guesses the leader, and another one each time.
     let preferred = || {
@@ -70,13 +73,9 @@ pub fn is_channel(name: &[u8]) -> bool {
 }
 
 /// Whether the leader of the first shard is the master that was announced last.
-fn is_announced(node: &Node) -> bool {
-    node.cluster.peers().is_none_or(|peers| {
-        let leader = node
-            .engine
-            .keyspace
-            .leader(0)
-            .map(|id| ReplicaId(id).node());
+fn is_announced(engine: &Engine, cluster: &Cluster) -> bool {
+    cluster.peers().is_none_or(|peers| {
+        let leader = engine.keyspace.leader(0).map(|id| ReplicaId(id).node());
         let member = leader.and_then(|id| peers.map.as_ref()?.nodes.get(&id));
         member.is_some_and(|it| peers.transfers.master.as_ref() == Some(&it.address))
     })
@@ -84,7 +83,7 @@ fn is_announced(node: &Node) -> bool {
 
 /// Announces a new master to the subscribers of this node. In every turn: a reply may have named the old one.
 pub fn announce(cx: &mut Cx<'_, Node>) {
-    if is_announced(cx.app) {
+    if is_announced(&cx.app.engine, &cx.app.cluster) {
         return;
     }
     let keyspace = &cx.app.engine.keyspace;
@@ -177,7 +176,7 @@ fn instance(name: &str, member: &Address, master: &Address) -> String {
 
 /// Sends the subscribers of this node an event for each name of the cluster.
 fn publish(cx: &mut Cx<'_, Node>, channel: &str, message: impl Fn(&str) -> String) {
-    let messages: Vec<String> = names(cx.app).map(message).collect();
+    let messages: Vec<String> = names(&cx.app.config).map(message).collect();
     for message in messages {
         pubsub::announce(cx.app, &mut cx.net, channel.as_bytes(), message.as_bytes());
     }

@@ -11,11 +11,12 @@ use std::io;
 use std::time::Duration;
 
 use crate::directory::formats::keys_format;
-use crate::node::Node;
 use crate::node::clients::answer;
 use crate::node::context::{Context, Flow};
+use crate::node::peers::Cluster;
 use crate::node::peers::frames::Response;
 use crate::node::peers::snapshot_transfer::{Frame, Incoming, Source, Worker};
+use crate::node::{Engine, Node};
 use crate::reactor::app::Cx;
 use crate::shard::meta::Meta;
 use crate::shard::recovery::Received;
@@ -42,7 +43,7 @@ pub fn frame(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     let Some(node) = inbound::sender(ctx) else {
         return Flow::Continue;
     };
-    let frame = inbound::whole_frame(ctx, args.at(2));
+    let frame = inbound::whole_frame(ctx.client(), args.at(2));
     let Some((head, rest)) = frame.split_first_chunk::<9>() else {
         return Flow::Close;
     };
@@ -156,7 +157,7 @@ fn begin(cx: &mut Cx<'_, Node>, source: Source, meta: Meta) {
     };
     failpoint::reach(Point::SnapshotReceiveBegun);
     peers.snapshots.incoming.insert(source.node, incoming);
-    update_receiving(node);
+    update_receiving(&mut node.engine, &node.cluster);
     let seed = (!stays_in_file).then(|| node.engine.hash_seed());
     let format = keys_format(node.engine.log.version());
     cx.net.defer_to_thread(
@@ -166,11 +167,11 @@ fn begin(cx: &mut Cx<'_, Node>, source: Source, meta: Meta) {
 }
 
 /// Informs the engine of the snapshot files that are being written here.
-fn update_receiving(node: &mut Node) {
-    if let Some(peers) = node.cluster.peers() {
+fn update_receiving(engine: &mut Engine, cluster: &Cluster) {
+    if let Some(peers) = cluster.peers() {
         let incoming = peers.snapshots.incoming.values();
         let shards = incoming.map(|incoming| incoming.part.shard);
-        node.engine.snapshots.receiving = shards.collect();
+        engine.snapshots.receiving = shards.collect();
     }
 }
 
@@ -200,7 +201,7 @@ pub fn tick(node: &mut Node) {
         incoming.worker.is_none() || is_awaited
     });
     if all.len() != before {
-        update_receiving(node);
+        update_receiving(&mut node.engine, &node.cluster);
     }
 }
 
@@ -367,7 +368,7 @@ fn on_built(cx: &mut Cx<'_, Node>, from: NodeId, serial: u64, built: io::Result<
 fn remove(cx: &mut Cx<'_, Node>, from: NodeId, serial: u64) -> Option<Incoming> {
     incoming(cx, from, serial)?;
     let removed = cx.app.cluster.peers_mut()?.snapshots.incoming.remove(&from);
-    update_receiving(cx.app);
+    update_receiving(&mut cx.app.engine, &cx.app.cluster);
     removed
 }
 
@@ -382,5 +383,5 @@ fn give_up(cx: &mut Cx<'_, Node>, from: NodeId, serial: u64, error: &io::Error) 
 }
 
 fn respond(cx: &mut Cx<'_, Node>, source: Source, response: Response<'_>) {
-    answer::respond(cx.app, source.conn, source.id, response);
+    answer::respond(&mut cx.app.cluster, source.conn, source.id, response);
 }

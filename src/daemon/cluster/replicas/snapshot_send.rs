@@ -24,9 +24,10 @@ use std::time::Duration;
 use super::feeds;
 use crate::cluster::peers::log_format;
 use crate::engine::readers::{Consumer, Delivery, ReaderId};
-use crate::node::Node;
+use crate::node::peers::Cluster;
 use crate::node::peers::frames::Response;
 use crate::node::peers::snapshot_transfer::{Outgoing, Stage};
+use crate::node::{Engine, Node};
 use crate::reactor::app::Cx;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
@@ -45,12 +46,12 @@ const BLOCKS_AHEAD_MAX: usize = 16;
 /// How long the receiver may be silent.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
 
-fn outgoing(node: &Node) -> Option<&Outgoing> {
-    node.cluster.peers()?.snapshots.outgoing.as_ref()
+fn outgoing(cluster: &Cluster) -> Option<&Outgoing> {
+    cluster.peers()?.snapshots.outgoing.as_ref()
 }
 
-fn outgoing_mut(node: &mut Node, id: u64) -> Option<&mut Outgoing> {
-    let outgoing = node.cluster.peers_mut()?.snapshots.outgoing.as_mut();
+fn outgoing_mut(cluster: &mut Cluster, id: u64) -> Option<&mut Outgoing> {
+    let outgoing = cluster.peers_mut()?.snapshots.outgoing.as_mut();
     outgoing.filter(|outgoing| outgoing.id == id)
 }
 
@@ -58,9 +59,9 @@ fn outgoing_mut(node: &mut Node, id: u64) -> Option<&mut Outgoing> {
 pub fn tick(cx: &mut Cx<'_, Node>) {
     let requests = cx.app.engine.keyspace.take_snapshot_requests();
     let mut requests = feeds::begin(cx.app, cx.net.now(), requests);
-    if let Some(last) = outgoing(cx.app).map(|it| (it.shard, it.to)) {
+    if let Some(last) = outgoing(&cx.app.cluster).map(|it| (it.shard, it.to)) {
         end_if_over(cx);
-        if outgoing(cx.app).is_some() {
+        if outgoing(&cx.app.cluster).is_some() {
             return;
         }
         // Raft has made that request before the transfer ended, and repeats it if it is still valid.
@@ -125,16 +126,22 @@ fn begin(cx: &mut Cx<'_, Node>, shard: u16, to: u64) {
         active: now,
     });
     failpoint::reach(Point::SnapshotSendBegun);
-    send_frame(node, &mut cx.net, (to, id), 0, meta.encode());
+    send_frame(&mut node.cluster, &mut cx.net, (to, id), 0, meta.encode());
     let store = node.engine.keyspace.shard(shard).store();
     let used = store.memory_bytes().saturating_sub(store.free_bytes());
     let bytes = node.memory.account.with_rounding(used) as u64;
-    send_frame(node, &mut cx.net, (to, id), 3, bytes.to_le_bytes().to_vec());
-    pull(node);
+    send_frame(
+        &mut node.cluster,
+        &mut cx.net,
+        (to, id),
+        3,
+        bytes.to_le_bytes().to_vec(),
+    );
+    pull(&mut node.engine, &node.cluster);
 }
 
 fn send_frame(
-    node: &mut Node,
+    cluster: &mut Cluster,
     net: &mut Net<'_, Node>,
     (to, id): (u64, u64),
     kind: u8,
@@ -143,7 +150,7 @@ fn send_frame(
     // In place: a block may have a long value.
     frame.reserve_exact(9);
     frame.splice(..0, [kind].into_iter().chain(id.to_le_bytes()));
-    let peers = node.cluster.peers_mut();
+    let peers = cluster.peers_mut();
     let link = peers.and_then(|peers| peers.link_to(ReplicaId(to).node()));
     if let Some(link) = link {
         link.send(net, "SNAPSHOT", frame);
@@ -151,12 +158,11 @@ fn send_frame(
 }
 
 /// Requests the next slice of the snapshot, unless the receiver is too far behind.
-fn pull(node: &mut Node) {
-    if let Some(outgoing) = outgoing(node)
+fn pull(engine: &mut Engine, cluster: &Cluster) {
+    if let Some(outgoing) = outgoing(cluster)
         && outgoing.ahead.len() < buggify::size(Size::BlocksAhead, BLOCKS_AHEAD_MAX)
     {
-        node.engine
-            .pull(outgoing.reader, outgoing.ahead.iter().sum());
+        engine.pull(outgoing.reader, outgoing.ahead.iter().sum());
     }
 }
 
@@ -172,7 +178,7 @@ pub fn on_delivery(cx: &mut Cx<'_, Node>, reader: ReaderId, delivery: Delivery) 
     };
     let output = match delivery {
         Ok(output) => output,
-        Err(error) => return abandon(node, &error.to_string()),
+        Err(error) => return abandon(&mut node.engine, &mut node.cluster, &error.to_string()),
     };
     let receiver = (outgoing.to, outgoing.id);
     outgoing.ahead.extend(output.blocks.iter().map(Vec::len));
@@ -181,18 +187,18 @@ pub fn on_delivery(cx: &mut Cx<'_, Node>, reader: ReaderId, delivery: Delivery) 
     }
     failpoint::reach(Point::BlocksSent);
     for block in output.blocks {
-        send_frame(node, &mut cx.net, receiver, 1, block);
+        send_frame(&mut node.cluster, &mut cx.net, receiver, 1, block);
     }
     match output.is_last {
-        true => send_frame(node, &mut cx.net, receiver, 2, Vec::new()),
-        false => pull(node),
+        true => send_frame(&mut node.cluster, &mut cx.net, receiver, 2, Vec::new()),
+        false => pull(&mut node.engine, &node.cluster),
     }
 }
 
 /// Processes a response of the receiver: the number of processed blocks, that everything is staged, or a failure.
 pub fn on_response(cx: &mut Cx<'_, Node>, id: u64, response: Response<'_>) {
     let now = cx.net.now();
-    let Some(outgoing) = outgoing_mut(cx.app, id) else {
+    let Some(outgoing) = outgoing_mut(&mut cx.app.cluster, id) else {
         return;
     };
     outgoing.active = now;
@@ -202,7 +208,7 @@ pub fn on_response(cx: &mut Cx<'_, Node>, id: u64, response: Response<'_>) {
             while outgoing.acknowledged < count && outgoing.ahead.pop_front().is_some() {
                 outgoing.acknowledged += 1;
             }
-            pull(cx.app);
+            pull(&mut cx.app.engine, &cx.app.cluster);
         }
         Response::Reply(_) if outgoing.stage == Stage::Sent => {
             failpoint::reach(Point::ReceiverReady);
@@ -211,13 +217,17 @@ pub fn on_response(cx: &mut Cx<'_, Node>, id: u64, response: Response<'_>) {
             let shard = cx.app.engine.keyspace.shard_mut(shard);
             shard.on_snapshot_staged(to, part.applied, part.members);
         }
-        _ => abandon(cx.app, "rejected by the receiver"),
+        _ => abandon(
+            &mut cx.app.engine,
+            &mut cx.app.cluster,
+            "rejected by the receiver",
+        ),
     }
 }
 
 fn end_if_over(cx: &mut Cx<'_, Node>) {
     let now = cx.net.now();
-    let Some(outgoing) = outgoing(cx.app) else {
+    let Some(outgoing) = outgoing(&cx.app.cluster) else {
         return;
     };
     let (to, index) = (outgoing.to, outgoing.part.applied.index);
@@ -228,53 +238,57 @@ fn end_if_over(cx: &mut Cx<'_, Node>) {
     let peers = cx.app.cluster.peers();
     let is_reachable = peers.is_some_and(|peers| peers.is_reachable(ReplicaId(to).node()));
     match follower {
-        Some(follower) if follower.matched >= index => drop(end(cx.app, "installed")),
-        Some(_) if !shard.continues(index) => abandon(cx.app, "outdated"),
+        Some(follower) if follower.matched >= index => {
+            drop(end(&mut cx.app.engine, &mut cx.app.cluster, "installed"))
+        }
+        Some(_) if !shard.continues(index) => {
+            abandon(&mut cx.app.engine, &mut cx.app.cluster, "outdated")
+        }
         Some(_) if is_reachable && !is_silent && outgoing.stage == Stage::Staged => {
             let (shard, keyspace) = (outgoing.shard, &mut cx.app.engine.keyspace);
             keyspace.shard_mut(shard).probe_snapshot(to);
         }
         Some(_) if is_reachable && !is_silent => {}
-        _ => abandon(cx.app, "given up"),
+        _ => abandon(&mut cx.app.engine, &mut cx.app.cluster, "given up"),
     }
 }
 
 /// The link to a node is closed: the node may have dropped what it had received.
-pub fn on_link_lost(node: &mut Node, lost: NodeId) {
-    if outgoing(node).is_some_and(|outgoing| ReplicaId(outgoing.to).node() == lost) {
-        abandon(node, "the link was lost");
+pub fn on_link_lost(engine: &mut Engine, cluster: &mut Cluster, lost: NodeId) {
+    if outgoing(cluster).is_some_and(|outgoing| ReplicaId(outgoing.to).node() == lost) {
+        abandon(engine, cluster, "the link was lost");
     }
 }
 
 /// A shard was replaced, and with it the snapshot that was being sent.
-pub fn forget(node: &mut Node, shard: u16) {
-    if let Some(peers) = node.cluster.peers_mut()
+pub fn forget(engine: &mut Engine, cluster: &mut Cluster, shard: u16) {
+    if let Some(peers) = cluster.peers_mut()
         && let Some(outgoing) = peers.snapshots.outgoing.take_if(|it| it.shard == shard)
     {
-        node.engine.cancel_reader(outgoing.reader);
+        engine.cancel_reader(outgoing.reader);
     }
 }
 
 /// Ends a transfer that has failed. Raft requests another one if necessary.
-fn abandon(node: &mut Node, reason: &str) {
-    if let Some(outgoing) = end(node, reason) {
-        let shard = node.engine.keyspace.shard_mut(outgoing.shard);
+fn abandon(engine: &mut Engine, cluster: &mut Cluster, reason: &str) {
+    if let Some(outgoing) = end(engine, cluster, reason) {
+        let shard = engine.keyspace.shard_mut(outgoing.shard);
         shard.report_unreachable(outgoing.to);
     }
 }
 
-fn end(node: &mut Node, result: &str) -> Option<Outgoing> {
-    let outgoing = node.cluster.peers_mut()?.snapshots.outgoing.take()?;
+fn end(engine: &mut Engine, cluster: &mut Cluster, result: &str) -> Option<Outgoing> {
+    let outgoing = cluster.peers_mut()?.snapshots.outgoing.take()?;
     failpoint::reach(Point::SnapshotSendEnded);
-    node.engine.cancel_reader(outgoing.reader);
-    node.engine
+    engine.cancel_reader(outgoing.reader);
+    engine
         .keyspace
         .shard_mut(outgoing.shard)
         .end_snapshot_send();
     let (shard, receiver) = (shard_name(outgoing.shard), ReplicaId(outgoing.to).node());
     log::info!(
         "shard {shard}: snapshot for {}: {result}",
-        node.cluster.describe(receiver)
+        cluster.describe(receiver)
     );
     Some(outgoing)
 }

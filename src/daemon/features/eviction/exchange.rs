@@ -15,6 +15,7 @@ use crate::command::codec::Encoded;
 use crate::features::eviction;
 use crate::node::Node;
 use crate::node::context::Context;
+use crate::node::peers::Cluster;
 use crate::node::peers::frames::{self, Head};
 use crate::reactor::app::Cx;
 
@@ -22,13 +23,13 @@ use crate::reactor::app::Cx;
 pub const REQUEST: &[u8] = b"EVICT";
 
 /// Whether this node exchanges the messages.
-fn is_enabled(node: &Node) -> bool {
-    node.cluster.place().is_some()
+fn is_enabled(cluster: &Cluster) -> bool {
+    cluster.place().is_some()
 }
 
 /// Ten times a second.
 pub fn tick(node: &mut Node) {
-    if is_enabled(node) {
+    if is_enabled(&node.cluster) {
         requests::tick(node);
         usage::tick(node);
         full::tick(node);
@@ -38,7 +39,7 @@ pub fn tick(node: &mut Node) {
 /// At the end of a turn: acts on what was proposed and applied, and sends the messages.
 pub fn flush(cx: &mut Cx<'_, Node>) {
     let node = &mut *cx.app;
-    if is_enabled(node) {
+    if is_enabled(&node.cluster) {
         if requests::advance(node) && node.excess_bytes() > 0 {
             // The next turn chooses further keys, and resumes writers.
             cx.net.request_turn();
@@ -47,7 +48,7 @@ pub fn flush(cx: &mut Cx<'_, Node>) {
         full::withdraw(node);
     }
     if node.evictions.lacks_keys {
-        commit_notices::want(node);
+        commit_notices::want(&mut node.cluster);
     }
     let policy = policy_code(node.config.options.memory.eviction);
     for (to, message) in std::mem::take(&mut node.evictions.outgoing) {
@@ -73,7 +74,7 @@ pub fn receive(ctx: &mut Context<'_, '_, '_>, bytes: &[u8]) {
         Err(error) => return log::warn!("dropping a malformed message about eviction: {error}"),
     };
     let (sender, node) = (inbound::sender(ctx), &mut *ctx.node);
-    let Some(from) = sender.filter(|_| is_enabled(node)) else {
+    let Some(from) = sender.filter(|_| is_enabled(&node.cluster)) else {
         return;
     };
     match message {
@@ -84,16 +85,18 @@ pub fn receive(ctx: &mut Context<'_, '_, '_>, bytes: &[u8]) {
         | Message::Query(shard, _)
         | Message::Page(shard, _)
         | Message::Moved(shard, _)
-            if !holds(node, shard) => {}
+            if !holds(&node.engine, shard) => {}
         // A new replica may still be cancelled.
-        Message::Request(shard, _) if !is_voter(node, from, shard) => {}
+        Message::Request(shard, _) if !is_voter(&node.cluster, from, shard) => {}
         Message::Request(shard, request) => eviction::serve(node, from, shard, request),
         Message::Receipt(shard, receipt) => {
             usage::merge(node, shard, &receipt.kept);
-            requests::on_receipt(node, shard, &receipt);
+            requests::on_receipt(&mut node.evictions, shard, &receipt);
         }
         Message::Query(shard, query) => usage::on_query(node, from, shard, query),
         Message::Page(shard, page) => usage::on_page(node, from, shard, &page),
-        Message::Moved(shard, usages) => usage::on_moved(node, shard, usages),
+        Message::Moved(shard, usages) => {
+            usage::on_moved(&node.cluster, &mut node.evictions, shard, usages)
+        }
     }
 }

@@ -14,7 +14,9 @@ use super::excess_of_keys;
 use super::messages::Message;
 use super::replicas::{holds, is_voter, remote_leader, ticks};
 use crate::catalog::settings;
+use crate::features::eviction::state::Evictions;
 use crate::node::Node;
+use crate::node::peers::Cluster;
 use crate::topology::map::NodeId;
 
 /// Ticks for which a report holds.
@@ -29,17 +31,21 @@ fn is_full(node: &Node) -> bool {
     node.evictions.lacks_keys && excess_of_keys(node) > 0 && !is_overruled()
 }
 
-fn epoch(node: &Node) -> u64 {
-    node.cluster.place().map_or(0, |(map, _)| map.epoch)
+fn epoch(cluster: &Cluster) -> u64 {
+    cluster.place().map_or(0, |(map, _)| map.epoch)
 }
 
 /// Reports that this node is full, and forgets the old reports of others.
 pub(super) fn tick(node: &mut Node) {
-    let (now, epoch, keyspace) = (ticks(node), epoch(node), &node.engine.keyspace);
+    let (now, epoch, keyspace) = (
+        ticks(&node.cluster),
+        epoch(&node.cluster),
+        &node.engine.keyspace,
+    );
     let mut reports = BTreeMap::<NodeId, Vec<(u16, u64)>>::new();
     let shards = if is_full(node) { keyspace.count() } else { 0 };
     for shard in 0..shards {
-        if let Some(leader) = remote_leader(node, shard) {
+        if let Some(leader) = remote_leader(&node.engine, &node.cluster, shard) {
             let report = reports.entry(leader).or_default();
             report.push((shard, keyspace.applied(shard)));
         }
@@ -58,27 +64,27 @@ pub(super) fn tick(node: &mut Node) {
 /// Reports at once that this node has room again.
 pub(super) fn withdraw(node: &mut Node) {
     if !node.evictions.warned.is_empty() && !is_full(node) {
-        let (epoch, evictions) = (epoch(node), &mut node.evictions);
+        let (epoch, evictions) = (epoch(&node.cluster), &mut node.evictions);
         let warned = std::mem::take(&mut evictions.warned).into_iter();
         (evictions.outgoing).extend(warned.map(|it| (it, Message::Full(epoch, Vec::new()))));
     }
 }
 
 /// Forgets the reports of a node that has room again, or whose link has closed: its withdrawal may be lost then.
-pub(crate) fn forget(node: &mut Node, from: NodeId) {
-    let followers = &mut node.evictions.full_followers;
+pub(crate) fn forget(evictions: &mut Evictions, from: NodeId) {
+    let followers = &mut evictions.full_followers;
     followers.retain(|&(_, follower), _| follower != from);
 }
 
 /// Takes the report of the node `from`, which has applied these entries of its shards.
 pub(super) fn on_report(node: &mut Node, from: NodeId, epoch: u64, applied: &[(u16, u64)]) {
     if applied.is_empty() {
-        forget(node, from);
+        forget(&mut node.evictions, from);
     }
-    let now = ticks(node);
+    let now = ticks(&node.cluster);
     for &(number, applied) in applied {
-        if !holds(node, number)
-            || !is_voter(node, from, number)
+        if !holds(&node.engine, number)
+            || !is_voter(&node.cluster, from, number)
             || !node.engine.keyspace.is_leader(number)
         {
             continue;

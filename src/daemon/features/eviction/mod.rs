@@ -27,8 +27,8 @@ use crate::config::memory::{Eviction, EvictionOrder};
 use crate::engine::eviction::{LoadedShard, Ranking, Victim};
 use crate::engine::keyspace::DbKey;
 use crate::exec::overload::is_overloaded;
-use crate::node::Node;
 use crate::node::pubsub::notifications;
+use crate::node::{Config, Engine, Node};
 use crate::topology::map::NodeId;
 use messages::{Message, Receipt, Request, Usage};
 use state::{FullFollower, History, Queue};
@@ -60,7 +60,8 @@ pub fn evict(node: &mut Node) -> bool {
     }
     let has_more = evict_excess(node);
     let pending = &node.evictions.pending;
-    let all = (0..node.engine.keyspace.count()).map(|shard| evictable_keys(node, shard));
+    let all = (0..node.engine.keyspace.count())
+        .map(|shard| evictable_keys(&node.engine, &node.config, shard));
     node.evictions.lacks_keys =
         excess_of_keys(node) > pending.bytes && all.sum::<usize>() <= pending.keys.len();
     has_more
@@ -75,12 +76,12 @@ pub fn is_out_of_memory(node: &mut Node) -> bool {
 /// Whether writes have to wait until other leaders have evicted keys.
 #[inline]
 pub fn is_behind(node: &Node) -> bool {
-    node.evictions.pending.bytes > 0 && excess_bytes(node) > tolerated_bytes(node)
+    node.evictions.pending.bytes > 0 && excess_bytes(node) > tolerated_bytes(&node.config)
 }
 
 /// The excess that a node accepts while it waits for other nodes.
-fn tolerated_bytes(node: &Node) -> usize {
-    (node.config.options.memory.bytes_max / TOLERATED_DIVISOR).max(TOLERATED_BYTES_MIN)
+fn tolerated_bytes(config: &Config) -> usize {
+    (config.options.memory.bytes_max / TOLERATED_DIVISOR).max(TOLERATED_BYTES_MIN)
 }
 
 /// Whether a shard that this node leads must not grow, because a follower is full and has nothing to evict.
@@ -116,9 +117,9 @@ pub fn excess_of_keys(node: &Node) -> usize {
 }
 
 /// The number of keys in a shard that the policy may evict.
-fn evictable_keys(node: &Node, shard: u16) -> usize {
-    let store = node.engine.keyspace.shard(shard).store();
-    let policy = node.config.options.memory.eviction;
+fn evictable_keys(engine: &Engine, config: &Config, shard: u16) -> usize {
+    let store = engine.keyspace.shard(shard).store();
+    let policy = config.options.memory.eviction;
     policy.map_or(0, |it| match it.only_expiring {
         true => store.expiring(),
         false => store.len(),
@@ -126,8 +127,8 @@ fn evictable_keys(node: &Node, shard: u16) -> usize {
 }
 
 /// Whether the node has a key that the policy may evict.
-pub(crate) fn has_evictable_keys(node: &Node) -> bool {
-    (0..node.engine.keyspace.count()).any(|shard| evictable_keys(node, shard) > 0)
+pub(crate) fn has_evictable_keys(engine: &Engine, config: &Config) -> bool {
+    (0..engine.keyspace.count()).any(|shard| evictable_keys(engine, config, shard) > 0)
 }
 
 /// The order of eviction; `None` if the policy is `noeviction`.
@@ -181,7 +182,7 @@ fn evict_excess(node: &mut Node) -> bool {
         })
     };
     let mut shards: Vec<u16> = (0..node.engine.keyspace.count())
-        .filter(|&shard| evictable_keys(node, shard) > 0)
+        .filter(|&shard| evictable_keys(&node.engine, &node.config, shard) > 0)
         .filter(|&shard| can_remove(node, shard) || is_voter(shard) && !is_silent(shard))
         .collect();
     node.memory.is_exhausted = shards.is_empty() && node.exceeds_maxmemory();
@@ -252,7 +253,7 @@ fn lags(node: &Node) -> bool {
 /// Whether the node can keep its excess for now: neither the process nor a long write needs the room.
 fn can_postpone(node: &Node) -> bool {
     let fitting = node.memory.hard_limit.key_bytes_max;
-    excess_of_keys(node) <= tolerated_bytes(node)
+    excess_of_keys(node) <= tolerated_bytes(&node.config)
         && fitting.is_none_or(|it| node.engine.keyspace.dataset_bytes() <= it)
         && !node.memory.account.is_near_limit()
 }

@@ -15,6 +15,7 @@ use super::messages::{Message, Receipt, Request};
 use super::replicas::{holds, remote_leader, ticks};
 use super::state::{Queue, Sent};
 use super::{can_remove, excess_bytes};
+use crate::features::eviction::state::Evictions;
 use crate::node::Node;
 
 /// Ticks after which a request that is not completed is sent again.
@@ -22,7 +23,7 @@ const REPEAT_TICKS: u64 = 5;
 
 /// Repeats requests, and gives up the keys of silent shards.
 pub(super) fn tick(node: &mut Node) {
-    let (now, keyspace) = (ticks(node), &node.engine.keyspace);
+    let (now, keyspace) = (ticks(&node.cluster), &node.engine.keyspace);
     let evictions = &mut node.evictions;
     for queue in evictions.queues.values_mut() {
         queue.ticks += 1;
@@ -39,8 +40,8 @@ pub(super) fn tick(node: &mut Node) {
 }
 
 /// Notes the index at which a request is completed.
-pub(super) fn on_receipt(node: &mut Node, shard: u16, receipt: &Receipt) {
-    if let Some(queue) = node.evictions.queues.get_mut(&shard)
+pub(super) fn on_receipt(evictions: &mut Evictions, shard: u16, receipt: &Receipt) {
+    if let Some(queue) = evictions.queues.get_mut(&shard)
         && let Some(sent) = queue.sent.as_mut().filter(|it| it.serial == receipt.serial)
     {
         sent.index = Some(receipt.index);
@@ -76,7 +77,7 @@ pub(super) fn advance(node: &mut Node) -> bool {
 /// Ends the request in flight if this node has applied its evictions, and all requests if it needs none.
 fn complete(node: &mut Node, shard: u16, queue: &mut Queue) {
     let applied = node.engine.keyspace.applied(shard);
-    let is_needless = !holds(node, shard) || can_remove(node, shard);
+    let is_needless = !holds(&node.engine, shard) || can_remove(node, shard);
     let pending = &mut node.evictions.pending;
     if is_needless {
         queue.clear(pending);
@@ -89,7 +90,10 @@ fn complete(node: &mut Node, shard: u16, queue: &mut Queue) {
 
 /// Sends the waiting keys that still exist, as far as the `excess` needs them.
 fn send(node: &mut Node, shard: u16, queue: &mut Queue, excess: usize) {
-    let (leader, tick) = (remote_leader(node, shard), ticks(node));
+    let (leader, tick) = (
+        remote_leader(&node.engine, &node.cluster, shard),
+        ticks(&node.cluster),
+    );
     let (keyspace, evictions) = (&node.engine.keyspace, &mut node.evictions);
     if leader.is_none() && excess > 0 {
         return;

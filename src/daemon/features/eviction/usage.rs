@@ -11,7 +11,9 @@ use super::messages::{Message, Page, Position, Query, Usage};
 use super::replicas::{holds, receiver, remote_leader, ticks};
 use super::state::Pass;
 use super::{USAGE_KEY_BYTES_MAX, usage_ranking};
-use crate::node::Node;
+use crate::features::eviction::state::Evictions;
+use crate::node::peers::Cluster;
+use crate::node::{Engine, Node};
 use crate::topology::map::{NodeId, ReplicaId};
 
 /// Keys that the queries of a tick examine, and further ones for each key that was evicted since the last tick.
@@ -37,7 +39,11 @@ const START: Position = (0, 0);
 
 /// Sends the next queries, for the shards in turn.
 pub(super) fn tick(node: &mut Node) {
-    let (now, at_ms, keyspace) = (ticks(node), node.engine.at_ms(), &node.engine.keyspace);
+    let (now, at_ms, keyspace) = (
+        ticks(&node.cluster),
+        node.engine.at_ms(),
+        &node.engine.keyspace,
+    );
     let (evictions, evicted) = (&mut node.evictions, node.engine.changes.evicted);
     (evictions.passes).retain(|&shard, _| !keyspace.is_absent(shard));
     evictions.loaded.retain(|&shard, loaded| {
@@ -63,7 +69,7 @@ pub(super) fn tick(node: &mut Node) {
     }
     node.set_tracking();
     for shard in (1..=count).map(|step| (last + step) % count) {
-        if budget > 0 && holds(node, shard) && query(node, shard, budget) {
+        if budget > 0 && holds(&node.engine, shard) && query(node, shard, budget) {
             let keys = node.engine.keyspace.shard(shard).store().len();
             budget = budget.saturating_sub(keys);
             node.evictions.last_queried = shard;
@@ -73,7 +79,11 @@ pub(super) fn tick(node: &mut Node) {
 
 /// Asks for the usage of the next `keys` of a shard, if that is due. Returns true if it has.
 fn query(node: &mut Node, shard: u16, keys: usize) -> bool {
-    let (now, at_ms, source) = (ticks(node), node.engine.at_ms(), source(node, shard));
+    let (now, at_ms, source) = (
+        ticks(&node.cluster),
+        node.engine.at_ms(),
+        source(node, shard),
+    );
     let (replica, evictions) = (node.engine.keyspace.shard(shard), &mut node.evictions);
     let pass = evictions.passes.entry(shard).or_default();
     if replica.is_leader() && !evictions.loaded.contains_key(&shard) {
@@ -113,13 +123,13 @@ fn query(node: &mut Node, shard: u16, keys: usize) -> bool {
 fn source(node: &Node, shard: u16) -> Option<NodeId> {
     let (keyspace, evictions) = (&node.engine.keyspace, &node.evictions);
     if !keyspace.is_leader(shard) || !evictions.loaded.contains_key(&shard) {
-        return remote_leader(node, shard);
+        return remote_leader(&node.engine, &node.cluster, shard);
     }
     let former = evictions.passes.get(&shard).and_then(|it| it.source);
     let mut replicas = keyspace.members(shard);
-    replicas.retain(|&it| receiver(node, it).is_some());
+    replicas.retain(|&it| receiver(&node.cluster, it).is_some());
     let nodes: Vec<NodeId> = replicas.iter().map(|&it| ReplicaId(it).node()).collect();
-    let next = (ticks(node) / QUERY_TICKS_MAX) as usize % nodes.len().max(1);
+    let next = (ticks(&node.cluster) / QUERY_TICKS_MAX) as usize % nodes.len().max(1);
     let former = former.filter(|it| nodes.contains(it));
     former.or(nodes.get(next).copied())
 }
@@ -186,15 +196,15 @@ pub(super) fn merge(node: &mut Node, shard: u16, usages: &[Usage]) {
         };
         let own = ranking.sample(shard, *db, key);
         if own.is_some_and(|it| it.coldness > *coldness || ranking.is_unknown(shard, &it)) {
-            set(node, shard, usage);
+            set(&mut node.engine, shard, usage);
         }
     }
 }
 
 /// Sets the usage of a key, if it exists.
-fn set(node: &mut Node, shard: u16, ((db, key), coldness): &Usage) {
-    let at_ms = node.engine.at_ms();
-    let replica = node.engine.keyspace.shard_mut(shard);
+fn set(engine: &mut Engine, shard: u16, ((db, key), coldness): &Usage) {
+    let at_ms = engine.at_ms();
+    let replica = engine.keyspace.shard_mut(shard);
     let at_ms = at_ms.max(replica.applied().at_ms);
     let counter = u8::MAX - u8::try_from(*coldness).unwrap_or(u8::MAX);
     let usage = (Some(u64::from(*coldness)), Some(counter));
@@ -202,9 +212,14 @@ fn set(node: &mut Node, shard: u16, ((db, key), coldness): &Usage) {
 }
 
 /// Keeps the usage of keys that move to a shard until they have arrived.
-pub(super) fn on_moved(node: &mut Node, shard: u16, usages: Vec<Usage>) {
-    let now = ticks(node);
-    let arrivals = node.evictions.arrivals.entry(shard).or_default();
+pub(super) fn on_moved(
+    cluster: &Cluster,
+    evictions: &mut Evictions,
+    shard: u16,
+    usages: Vec<Usage>,
+) {
+    let now = ticks(cluster);
+    let arrivals = evictions.arrivals.entry(shard).or_default();
     if arrivals.len() == ARRIVALS_MAX {
         arrivals.pop_front();
     }
@@ -219,8 +234,12 @@ pub(super) fn apply_arrivals(node: &mut Node) {
     node.set_tracking();
     let mut all = std::mem::take(&mut node.evictions.arrivals);
     for (&shard, arrivals) in &mut all {
-        while let Some((_, usages)) = arrivals.pop_front_if(|it| has_arrived(node, shard, &it.1)) {
-            usages.iter().for_each(|usage| set(node, shard, usage));
+        while let Some((_, usages)) =
+            arrivals.pop_front_if(|it| has_arrived(&node.engine, shard, &it.1))
+        {
+            usages
+                .iter()
+                .for_each(|usage| set(&mut node.engine, shard, usage));
         }
     }
     all.retain(|_, arrivals| !arrivals.is_empty());
@@ -228,8 +247,8 @@ pub(super) fn apply_arrivals(node: &mut Node) {
 }
 
 /// Whether a replica owns these keys, which belong to one step.
-fn has_arrived(node: &Node, shard: u16, usages: &[Usage]) -> bool {
-    let layout = node.engine.keyspace.ledger(shard).latest().layout();
+fn has_arrived(engine: &Engine, shard: u16, usages: &[Usage]) -> bool {
+    let layout = engine.keyspace.ledger(shard).latest().layout();
     let first = usages.first();
     first.is_none_or(|((_, key), _)| layout.is_some_and(|it| it.owner(key) == shard))
 }

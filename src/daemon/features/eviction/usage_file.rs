@@ -8,7 +8,7 @@
 use super::state::Summarizing;
 use super::usage_ranking;
 use crate::directory::usage_file;
-use crate::node::{Node, Stopping};
+use crate::node::{Config, Engine, Node, Stopping};
 use crate::reactor::app::Cx;
 use crate::reactor::timer::Nanos;
 use crate::store::usage_summary::UsageSummary;
@@ -29,7 +29,7 @@ const SLICE_KEYS: usize = 5_000;
 /// keys that were written last, so the pass does not wait for ticks.
 pub fn follow_snapshot(cx: &mut Cx<'_, Node>) {
     let node = &mut *cx.app;
-    if node.lifecycle.stopping != Stopping::No || !is_needed(node) {
+    if node.lifecycle.stopping != Stopping::No || !is_needed(&node.engine, &node.config) {
         return;
     }
     let state = &node.evictions.usage_file;
@@ -47,10 +47,10 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     if node.lifecycle.stopping != Stopping::No {
         return;
     }
-    if !is_needed(node) {
+    if !is_needed(&node.engine, &node.config) {
         return end(cx);
     }
-    let (keys, evicted) = (keys_of(node), node.engine.changes.evicted);
+    let (keys, evicted) = (keys_of(&node.engine), node.engine.changes.evicted);
     let state = &mut node.evictions.usage_file;
     let keys_after = |before: u64| evicted.saturating_sub(before) as usize * KEYS_PER_EVICTION;
     let budget = TICK_KEYS + keys_after(std::mem::replace(&mut state.evicted_before_tick, evicted));
@@ -114,7 +114,10 @@ pub fn restore_tails(node: &mut Node) {
 /// On a node that stops: returns true until the file of the last pass is written.
 pub fn save_before_stop(cx: &mut Cx<'_, Node>) -> bool {
     let state = &mut cx.app.evictions.usage_file;
-    if !state.is_writing && !std::mem::replace(&mut state.is_final, true) && is_needed(cx.app) {
+    if !state.is_writing
+        && !std::mem::replace(&mut state.is_final, true)
+        && is_needed(&cx.app.engine, &cx.app.config)
+    {
         begin(cx.app, cx.net.now());
     }
     advance(cx, TURN_KEYS_MAX);
@@ -125,21 +128,21 @@ pub fn save_before_stop(cx: &mut Cx<'_, Node>) -> bool {
     state.pass.is_some() || state.is_writing
 }
 
-fn is_needed(node: &Node) -> bool {
-    node.config.needed_tracking().is_some()
-        && !node.engine.is_loading()
-        && node.engine.snapshots.files().is_some()
-        && !node.engine.is_disk_failing()
+fn is_needed(engine: &Engine, config: &Config) -> bool {
+    config.needed_tracking().is_some()
+        && !engine.is_loading()
+        && engine.snapshots.files().is_some()
+        && !engine.is_disk_failing()
 }
 
-fn keys_of(node: &Node) -> usize {
-    let replicas = node.engine.keyspace.replicas();
+fn keys_of(engine: &Engine) -> usize {
+    let replicas = engine.keyspace.replicas();
     replicas.map(|it| it.store().len()).sum()
 }
 
 /// Begins a pass, unless the process cannot spare its memory.
 fn begin(node: &mut Node, now: Nanos) {
-    let (keys, tracking) = (keys_of(node), node.config.tracking());
+    let (keys, tracking) = (keys_of(&node.engine), node.config.tracking());
     let fits = UsageSummary::bytes_for(keys) <= node.memory.account.spare_bytes();
     let state = &mut node.evictions.usage_file;
     (state.began, state.has_old_key) = (Some(now), false);

@@ -4,7 +4,7 @@ use super::state::Obstacle;
 use crate::command::loan::Claim;
 use crate::command::ranges::MAIN;
 use crate::command::spec::CommandSpec;
-use crate::node::Node;
+use crate::node::{Engine, Node};
 use crate::wire::request::Args;
 
 /// Checks a command of a script that runs in `shard`.
@@ -38,7 +38,7 @@ pub(crate) fn check(
         Err(node
             .has_loans()
             .then(|| Obstacle::Foreign(Claim::of_command(spec, args))))
-    } else if is_locked(node, shard, spec, args) {
+    } else if is_locked(&node.engine, shard, spec, args) {
         Err(Some(Obstacle::Locked(Claim::of_access(spec, args))))
     } else {
         Ok(())
@@ -47,8 +47,8 @@ pub(crate) fn check(
 
 /// Whether a shard has lent a key that a command needs.
 #[inline]
-pub(crate) fn is_locked(node: &Node, shard: u16, spec: &CommandSpec, args: Args<'_>) -> bool {
-    let ledger = node.engine.keyspace.ledger(shard);
+pub(crate) fn is_locked(engine: &Engine, shard: u16, spec: &CommandSpec, args: Args<'_>) -> bool {
+    let ledger = engine.keyspace.ledger(shard);
     ledger.has_locks() && {
         let claim = Claim::of_access(spec, args);
         !claim.is_empty() && ledger.holders(&claim).next().is_some()

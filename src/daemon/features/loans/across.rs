@@ -86,7 +86,7 @@ pub(crate) fn takes_read(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> bool
     (has_crossing || is_mixed)
         && !has_shortage(ctx.node)
         && !(unit.claim(Claim::of_command).keys.iter())
-            .any(|key| contention::is_contended(ctx.node, key))
+            .any(|key| contention::is_contended(&ctx.node.loans, key))
 }
 
 /// Whether a balancer's request within one lender may take a detour, so that `main` decides on its repetitions as on
@@ -131,7 +131,7 @@ fn is_cheap(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, key: &[u8]) -> bool 
         && copying.is_none_or(|it| !it.bundle.contains(key))
         && bytes.max(reply_bytes.unwrap_or(0)) <= KEY_BYTES_MAX
         && !ctx.client().modes.no_touch
-        && !contention::is_contended(ctx.node, key)
+        && !contention::is_contended(&ctx.node.loans, key)
 }
 
 /// Lets a balancer's unit wait, while the balancer may still repeat an earlier one that has

@@ -7,7 +7,7 @@ use super::poll::{self, Question};
 use crate::command::data::{Command, Many};
 use crate::command::ranges::MAIN;
 use crate::engine::cursor::Cursor;
-use crate::node::Node;
+use crate::node::Engine;
 use crate::node::context::Context;
 use crate::node::peers::frames;
 use crate::node::peers::gathering::Topic;
@@ -46,7 +46,7 @@ pub(super) fn read(
         .expect("the poll is complete")
         .values();
     Ok(reply::encoded(ctx.reply.format(), |reply| match parts {
-        Ok(parts) => combine(ctx.node, command, parts, reply),
+        Ok(parts) => combine(&ctx.node.engine, command, parts, reply),
         Err((_, text)) => reply.error_bytes(&text),
     }))
 }
@@ -80,7 +80,7 @@ fn questions(args: Args<'_>, command: &Command<'_>, shards: u16) -> Vec<Question
     (0..shards).flat_map(of_shard).collect()
 }
 
-fn combine(node: &Node, command: &Command<'_>, parts: Vec<Value>, reply: &mut Reply<'_>) {
+fn combine(engine: &Engine, command: &Command<'_>, parts: Vec<Value>, reply: &mut Reply<'_>) {
     let texts = || parts.iter().flat_map(items).filter_map(text);
     match *command {
         Command::Many(Many::Scan { cursor, .. }) => {
@@ -94,7 +94,7 @@ fn combine(node: &Node, command: &Command<'_>, parts: Vec<Value>, reply: &mut Re
                 .flat_map(items)
                 .filter_map(text)
                 .collect();
-            let order = node.engine.keyspace.shard(MAIN).store();
+            let order = engine.keyspace.shard(MAIN).store();
             Cursor::parse(cursor, Some(Cursor::FIRST)).reply(
                 next.unwrap_or(Cursor::END),
                 keys,
@@ -103,7 +103,7 @@ fn combine(node: &Node, command: &Command<'_>, parts: Vec<Value>, reply: &mut Re
             );
         }
         Command::Many(Many::RandomKey) => {
-            merge::random_key(node.engine.time().random)(parts, reply);
+            merge::random_key(engine.time().random)(parts, reply);
         }
         Command::Many(Many::DbSize | Many::CountKeysInSlot { .. }) => merge::sum()(parts, reply),
         Command::Many(Many::GetKeysInSlot { count, .. }) => merge::keys(count)(parts, reply),

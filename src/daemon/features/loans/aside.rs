@@ -15,6 +15,7 @@ use crate::features::tiering::values;
 use crate::loan::borrower::Status;
 use crate::node::Node;
 use crate::node::clients::ticket::Requester;
+use crate::node::peers::Cluster;
 use crate::node::peers::forwarded::{Lane, ParkedCommand, Turn};
 use crate::node::peers::frames::{self, NO_TOUCH, Request};
 use crate::node::peers::gathering::Gathering;
@@ -130,17 +131,22 @@ fn step(
     if has_ended {
         node.end_unit(progress);
     } else if progress.referral.is_some() {
-        refer(node, net, &request, progress);
+        refer(&mut node.cluster, net, &request, progress);
     }
     has_ended
 }
 
 /// Sends a unit to `main` if its last run has referred it.
-fn refer(node: &mut Node, net: &Net<'_, Node>, request: &Request<'_>, progress: &mut Progress) {
+fn refer(
+    cluster: &mut Cluster,
+    net: &Net<'_, Node>,
+    request: &Request<'_>,
+    progress: &mut Progress,
+) {
     let (Some(crossing), Some(token), Some(peers)) = (
         progress.crossing.take(),
         progress.referral,
-        node.cluster.peers_mut(),
+        cluster.peers_mut(),
     ) else {
         return;
     };
@@ -251,7 +257,7 @@ fn resume_client(
         open = (sharing.as_mut()).and_then(|it| on_ended(node, it, aside.commands.len()));
         (aside.progress, aside.arrival) = (Progress::default(), node.loans.next_arrival());
         (aside.progress.sharing, *has_ended) = (sharing, true);
-        inquiry::hand_over(node, &mut aside);
+        inquiry::hand_over(&mut node.cluster, &mut aside);
     }
     inquiry::ask_ahead(node, net, &mut aside);
     let unused = aside

@@ -21,7 +21,7 @@ use crate::exec::{admit, blocking, once};
 use crate::loan;
 use crate::loan::borrower::{Loan, Status};
 use crate::loan::message::{Crossing, Demand, Refusal, Terms};
-use crate::node::context::{Context, Flow};
+use crate::node::context::{Context, Flow, Request};
 use crate::node::peers::messages::Attempt;
 use crate::node::waits::Reason;
 use crate::wire::reply::NO_MEMORY_LEFT;
@@ -206,10 +206,10 @@ fn is_complete(ctx: &mut Context<'_, '_, '_>, number: u64) -> bool {
 }
 
 /// What every lender has to know of the present request.
-fn base_demand(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>) -> Demand {
-    let own = ctx.request.id.filter(|id| !id.is_of_client());
+fn base_demand(request: &Request, unit: &Unit<'_>) -> Demand {
+    let own = request.id.filter(|id| !id.is_of_client());
     Demand {
-        guard: ctx.request.guard.or(own.map(|id| id.outside_of(MAIN))),
+        guard: request.guard.or(own.map(|id| id.outside_of(MAIN))),
         only_reads: !unit.needs.may_write,
         queries: Trailing(Some(Queries::default())),
         ..Demand::default()
@@ -236,7 +236,7 @@ fn demands(
     let base = Demand {
         terms: Trailing(is_detour.then_some(Terms::Detour)),
         pipeline: ctx.request.id.zip(pipeline.map(Bytes::copy_from_slice)),
-        ..base_demand(ctx, unit)
+        ..base_demand(&ctx.request, unit)
     };
     let read = unit.claim(Claim::of_values);
     let demand = |(lender, claim): (u16, Claim)| {
@@ -356,7 +356,7 @@ fn request_missed(
     let claims = ctx.node.engine.owners().lenders(missed.claim);
     let (queries, base) = (
         missed.remote.into_queries(runs, bytes_max),
-        base_demand(ctx, unit),
+        base_demand(&ctx.request, unit),
     );
     replica::with_borrower(ctx.node, |borrower, replica| {
         borrower.query(replica, number, (claims, queries), &base);
@@ -386,6 +386,6 @@ fn pin(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, runs: u32) {
     if unit.has_script() {
         ctx.node.engine.pin_time(*unix_us);
         ctx.node.scripts.seed(*seed);
-        rehearsal::prepare(ctx.node, runs, *seed);
+        rehearsal::prepare(&ctx.node.engine, runs, *seed);
     }
 }

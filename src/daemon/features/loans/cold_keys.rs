@@ -7,9 +7,9 @@ use crate::command::encode::{self, Change};
 use crate::command::op::Action;
 use crate::command::remote::{Call, Task};
 use crate::command::stream_id::StreamId;
-use crate::features::tiering::{needs, values};
+use crate::features::tiering::{Tiering, needs, values};
 use crate::loan::message::{Demand, Refusal, Request};
-use crate::node::Node;
+use crate::node::{Engine, Node};
 use crate::store::cold::cache::Presence;
 use crate::store::cold::needs::Need;
 use crate::store::cold::prefetch::{ColdValue, PinnedValues};
@@ -23,10 +23,10 @@ const OF_STEP: u64 = u64::MAX;
 ///
 /// # Errors
 /// The read of one has failed.
-fn survey(node: &Node, shard: u16, demand: &Demand) -> Result<Survey, Refusal> {
+fn survey(engine: &Engine, shard: u16, demand: &Demand) -> Result<Survey, Refusal> {
     let (lent, mut survey) = (
-        remote::lent(node, shard, demand),
-        Survey::new(node.engine.keyspace.streams),
+        remote::lent(engine, shard, demand),
+        Survey::new(engine.keyspace.streams),
     );
     for (db, key, stored) in lent.stored().filter(|it| !demand.unread.contains(it.1)) {
         let earlier = survey.values.len();
@@ -48,7 +48,7 @@ fn survey(node: &Node, shard: u16, demand: &Demand) -> Result<Survey, Refusal> {
             .into_iter()
             .flatten()
         {
-            for_each_need(call, db, node.engine.time(), &mut |need| {
+            for_each_need(call, db, engine.time(), &mut |need| {
                 survey.add(stored, need);
             });
         }
@@ -98,9 +98,10 @@ pub(super) fn prefetch(node: &mut Node, shard: u16, request: &Request) -> Result
     if node.tiering.is_reading_lent(shard, request.attempt) {
         return Ok(false);
     }
-    let surveyed = survey(node, shard, &request.demand);
-    let Survey { values, ahead, .. } = surveyed.inspect_err(|_| release(node, shard, request))?;
-    values::request_ahead(node, &ahead);
+    let surveyed = survey(&node.engine, shard, &request.demand);
+    let Survey { values, ahead, .. } =
+        surveyed.inspect_err(|_| release(&mut node.tiering, shard, request))?;
+    values::request_ahead(&mut node.engine, &ahead);
     let absent = values.iter().filter(|it| it.presence() == Presence::Absent);
     let bytes = absent.map(ColdValue::bytes).sum();
     // A loan that is too large is refused, or has remote keys.
@@ -119,8 +120,8 @@ pub(super) fn prefetch(node: &mut Node, shard: u16, request: &Request) -> Result
 }
 
 /// The keys of a request were granted or refused.
-pub(super) fn release(node: &mut Node, shard: u16, request: &Request) {
-    node.tiering.release_lent(shard, request.attempt);
+pub(super) fn release(tiering: &mut Tiering, shard: u16, request: &Request) {
+    tiering.release_lent(shard, request.attempt);
 }
 
 /// Reads the values that the next step of a move needs, and keeps them for it.

@@ -9,16 +9,15 @@
 
 use crate::command::spec::{CommandSpec, Group, Keys};
 use crate::command::table;
-use crate::node::Node;
-use crate::script::Program;
 use crate::script::flow::rule::Declared;
+use crate::script::{Program, Scripts};
 
 /// The commands whose subcommands have no key but their second argument.
 const CONTAINERS: [&str; 3] = ["object", "xgroup", "xinfo"];
 
 /// Whether this node may rely on a program to use only its declared keys.
-pub fn holds(node: &Node, program: &Program) -> bool {
-    node.scripts.is_confined(program, is_confined)
+pub fn holds(scripts: &Scripts, program: &Program) -> bool {
+    scripts.is_confined(program, is_confined)
 }
 
 /// Whether the command with this name uses only declared keys.

@@ -12,6 +12,7 @@
 use std::collections::BTreeSet;
 
 use crate::command::codec::Encoded;
+use crate::features::loans::state::Loans;
 use crate::node::Node;
 use crate::node::peers::frames;
 use crate::reactor::timer::Nanos;
@@ -24,8 +25,8 @@ const NAMED_MAX: usize = 256;
 const KEPT_MAX: usize = 65_536;
 
 /// Whether a leader has recently named a key.
-pub(crate) fn is_contended(node: &Node, key: &[u8]) -> bool {
-    node.loans.contended.contains_key(&crc32c::crc32c(key))
+pub(crate) fn is_contended(loans: &Loans, key: &[u8]) -> bool {
+    loans.contended.contains_key(&crc32c::crc32c(key))
 }
 
 /// Ten times a second: names the contended keys, and forgets earlier ones.
@@ -45,7 +46,7 @@ pub(crate) fn tick(node: &mut Node, now: Nanos) {
     if let Some(peers) = node.cluster.peers_mut().filter(|_| !named.is_empty()) {
         let bytes = named.encode();
         peers.send_to_all(frames::command(&[b"CONTENDED", &bytes]).args());
-        receive(node, now, &bytes);
+        receive(&mut node.loans, now, &bytes);
     }
 }
 
@@ -58,8 +59,8 @@ fn repeated<'k>(keys: impl Iterator<Item = &'k [u8]>) -> BTreeSet<u32> {
 }
 
 /// Receives CONTENDED.
-pub(crate) fn receive(node: &mut Node, now: Nanos, bytes: &[u8]) {
-    let contended = &mut node.loans.contended;
+pub(crate) fn receive(loans: &mut Loans, now: Nanos, bytes: &[u8]) {
+    let contended = &mut loans.contended;
     for checksum in BTreeSet::<u32>::decode(bytes).unwrap_or_default() {
         if contended.len() < KEPT_MAX {
             contended.insert(checksum, now + CONTENDED_NANOS);

@@ -14,8 +14,8 @@ use crate::command::id::CommandId;
 use crate::command::ranges::MAIN;
 use crate::exec::admit::{self, Needs};
 use crate::exec::blocking::can_write;
+use crate::features::loans::state::Loans;
 use crate::loan::borrower::Status;
-use crate::node::Node;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::frames;
 use crate::node::waits::Reason;
@@ -101,12 +101,12 @@ fn end(ctx: &mut Context<'_, '_, '_>, token: Option<u64>) -> Flow {
 }
 
 /// Ten times a second.
-pub(crate) fn tick(node: &mut Node) {
-    match node.loans.cut.take() {
+pub(crate) fn tick(loans: &mut Loans) {
+    match loans.cut.take() {
         Some((unit, 0)) => {
-            node.loans.borrower.remove(unit);
-            node.loans.last_unit_at_expiry = node.loans.borrower.last_unit();
+            loans.borrower.remove(unit);
+            loans.last_unit_at_expiry = loans.borrower.last_unit();
         }
-        cut => node.loans.cut = cut.map(|(unit, ticks)| (unit, ticks - 1)),
+        cut => loans.cut = cut.map(|(unit, ticks)| (unit, ticks - 1)),
     }
 }

@@ -28,7 +28,7 @@ use crate::command::spec::{CommandSpec, flag};
 use crate::exec::command::Step;
 use crate::exec::unit::{Unit, Work};
 use crate::node::Node;
-use crate::node::clients::client::Client;
+use crate::node::clients::client::{Client, Clients};
 use crate::node::clients::spread::{Rank, Spread};
 use crate::node::context::{Context, Flow};
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
@@ -55,7 +55,9 @@ pub(crate) fn order(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) 
     }
     let is_queued = deferred.is_some_and(|it| it.shards.contains(&shard));
     let is_open = match unit.work {
-        Work::Command(_, Step::Script(Ok(call))) => !confinement::holds(ctx.node, &call.program),
+        Work::Command(_, Step::Script(Ok(call))) => {
+            !confinement::holds(&ctx.node.scripts, &call.program)
+        }
         _ => rank == Rank::Compound && unit.has_script(),
     };
     let is_open = is_open
@@ -144,7 +146,7 @@ pub(crate) fn release(cx: &mut Cx<'_, Node>) -> Vec<ForwardedRequest> {
 /// Whether the recalled units of a client wait like any that [follows a failure](across::follow_failure): in another
 /// shard, their replies would not keep the balancer from repeating the failed request.
 fn awaits_balancer(cx: &mut Cx<'_, Node>, conn: ConnId) -> bool {
-    if !is_recalled(cx.app, conn) {
+    if !is_recalled(&cx.app.clients, conn) {
         return false;
     }
     let is_silent = cx.app.waiting.failures.wait(conn, true, cx.net.now());
@@ -187,9 +189,16 @@ fn send(cx: &mut Cx<'_, Node>, mut request: ForwardedRequest) {
     let (shard, is_write) = (request.shard, request.is_write);
     // A write of its client may leave together with a recalled read.
     if !is_write && request.id.is_none() {
-        request.id = sessions::next_id(cx.app, shard);
+        request.id = sessions::next_id(&mut cx.app.cluster, shard);
     }
-    forward::send(cx.app, cx.net.now(), shard, is_write, request);
+    forward::send(
+        &mut cx.app.clients,
+        &mut cx.app.cluster,
+        cx.net.now(),
+        shard,
+        is_write,
+        request,
+    );
 }
 
 fn release_client(cx: &mut Cx<'_, Node>, conn: ConnId, refused: &mut Vec<ForwardedRequest>) {
@@ -209,7 +218,7 @@ fn release_client(cx: &mut Cx<'_, Node>, conn: ConnId, refused: &mut Vec<Forward
     }
     deferred.shards.clear();
     let mut spread = Spread::new(cx.app.engine.owners());
-    let is_recalled = is_recalled(cx.app, conn);
+    let is_recalled = is_recalled(&cx.app.clients, conn);
     for (mut request, rank) in requests {
         if is_recalled && !spread.may_collide() {
             spread.is_strict |= !recall::reroute(cx.app.engine.owners(), &mut request);
@@ -227,15 +236,15 @@ fn release_client(cx: &mut Cx<'_, Node>, conn: ConnId, refused: &mut Vec<Forward
     }
 }
 
-fn is_recalled(node: &Node, conn: ConnId) -> bool {
-    (node.clients.get(conn)).is_some_and(|it| it.pending.spread.recalled_at.is_some())
+fn is_recalled(clients: &Clients, conn: ConnId) -> bool {
+    (clients.get(conn)).is_some_and(|it| it.pending.spread.recalled_at.is_some())
 }
 
 /// Sends the deferred units of a client that has left by itself. A balancer repeats its own. After a recall they might
 /// overtake the earlier ones, so they are dropped like the commands that have not begun.
 pub fn send_left(cx: &mut Cx<'_, Node>, conn: ConnId) {
     let deferred = cx.app.loans.deferred.remove(&conn);
-    let deferred = deferred.filter(|_| !is_recalled(cx.app, conn));
+    let deferred = deferred.filter(|_| !is_recalled(&cx.app.clients, conn));
     for (request, _) in deferred.into_iter().flat_map(|it| it.requests) {
         if !request.id.is_some_and(RequestId::is_of_balancer) {
             send(cx, request);

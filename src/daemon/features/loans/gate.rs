@@ -26,6 +26,7 @@ use crate::exec::{blocking, once, stages};
 use crate::features::search::vacancies;
 use crate::features::tiering::units;
 use crate::loan::message::{Crossing, Watched};
+use crate::node::Listeners;
 use crate::node::clients::answer::UNKNOWN;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::frames;
@@ -308,17 +309,11 @@ fn send_to_main(
 }
 
 /// The keys that the client of a transaction watches in a shard.
-fn watched(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> Watched {
+fn watched(listeners: &Listeners, unit: &Unit<'_>, shard: u16) -> Watched {
     unit.watched()
         .map_or_else(Watched::default, |(watcher, _)| Watched {
             client: watcher.id,
-            keys: ctx
-                .node
-                .listeners
-                .watches
-                .keys_of(watcher, shard)
-                .cloned()
-                .collect(),
+            keys: listeners.watches.keys_of(watcher, shard).cloned().collect(),
         })
 }
 
@@ -327,7 +322,7 @@ fn locked_claim(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> Optio
     let ledger = Some(ctx.node.engine.keyspace.ledger(shard)).filter(|it| it.has_locks())?;
     let mut claim = unit.claim(Claim::of_access);
     claim.keys.extend(
-        watched(ctx, unit, shard)
+        watched(&ctx.node.listeners, unit, shard)
             .keys
             .into_iter()
             .map(|(_, key)| key),
@@ -370,9 +365,9 @@ fn needs_no_keys(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> bool
         Work::Command(..) | Work::Watch(..) => false,
     };
     can_withdraw && ctx.request.attempt == Attempt::Withdraw
-        || unit
-            .watched()
-            .is_some_and(|it| run::is_watch_broken(ctx.node, (it, shard)))
+        || unit.watched().is_some_and(|it| {
+            run::is_watch_broken(&ctx.node.engine, &ctx.node.listeners, (it, shard))
+        })
         || is_decided(ctx, unit, shard)
 }
 
@@ -388,7 +383,7 @@ fn on_foreign(
     let crossing = Crossing {
         referral: None,
         claim,
-        watched: watched(ctx, unit, shard),
+        watched: watched(&ctx.node.listeners, unit, shard),
     };
     match &mut ctx.progress {
         Some(progress) if shard == MAIN => {

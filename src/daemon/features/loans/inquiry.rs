@@ -24,6 +24,7 @@ use crate::exec::{blocking, once, run};
 use crate::node::Node;
 use crate::node::clients::answer::UNKNOWN;
 use crate::node::context::{Context, Flow};
+use crate::node::peers::Cluster;
 use crate::node::peers::frames::{Head, REPEATED, Request};
 use crate::node::peers::gathering::{Gathering, Topic};
 use crate::node::peers::messages::{self, Attempt, Message};
@@ -135,25 +136,26 @@ pub fn ask_ahead(node: &mut Node, net: &mut Net<'_, Node>, aside: &mut Aside) {
         let Request { head, pipeline, .. } = command.request();
         if let Some((id, asked)) = asked_about(node, &command.request()) {
             let questions = asked.questions(id, head.guard, pipeline);
-            let token = poll::begin(node, net, (asked.topic(id), head.db), questions);
+            let token = poll::begin(
+                &mut node.cluster,
+                net,
+                (asked.topic(id), head.db),
+                questions,
+            );
             aside.inquiries.insert(head.id, token);
         }
     }
 }
 
 /// Gives a unit that has become the first of its client the poll about it. If a question has failed, it asks again.
-pub fn hand_over(node: &mut Node, aside: &mut Aside) {
+pub fn hand_over(cluster: &mut Cluster, aside: &mut Aside) {
     let id = aside.commands.front().map(|it| it.request().head.id);
     let Some(token) = id.and_then(|id| aside.inquiries.remove(&id)) else {
         return;
     };
-    let answers = node
-        .cluster
-        .poll(token)
-        .into_iter()
-        .flat_map(|it| &it.replies);
+    let answers = cluster.poll(token).into_iter().flat_map(|it| &it.replies);
     match answers.filter_map(|it| it.first()).any(|&it| it < NEW) {
-        true => drop(node.cluster.end_poll(token)),
+        true => drop(cluster.end_poll(token)),
         false => aside.progress.polls.push(token),
     }
 }

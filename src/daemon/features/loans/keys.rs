@@ -15,6 +15,7 @@ use crate::command::ranges::MAIN;
 use crate::exec::blocking::can_write;
 use crate::loan::borrower::Status;
 use crate::node::context::Context;
+use crate::node::peers::Cluster;
 use crate::node::peers::gathering::Topic;
 use crate::node::peers::merge::{self, items};
 use crate::node::peers::messages::Message;
@@ -81,7 +82,7 @@ fn advance(
     loop {
         let next = match read.stage {
             KeysStage::Scanning(first) => {
-                let states = replies(ctx, first)?;
+                let states = replies(&ctx.node.cluster, first)?;
                 Some(match states.len() {
                     1 => KeysStage::Fetching(fetch(ctx, id, &states)),
                     _ => KeysStage::Validating {
@@ -91,11 +92,13 @@ fn advance(
                 })
             }
             KeysStage::Validating { first, second } => {
-                let states = replies(ctx, second)?;
+                let states = replies(&ctx.node.cluster, second)?;
                 // `main` may have committed a write to lent keys that their lender still lacks.
                 let has_lent = |state: &Value| items(state).get(1) != Some(&Value::Int(0));
                 Some(
-                    match states == replies(ctx, first)? && !states.iter().any(has_lent) {
+                    match states == replies(&ctx.node.cluster, first)?
+                        && !states.iter().any(has_lent)
+                    {
                         true => KeysStage::Fetching(fetch(ctx, id, &states)),
                         false => KeysStage::Locking,
                     },
@@ -114,14 +117,16 @@ fn advance(
                     .and_then(|unit| ctx.node.loans.borrower.status(unit));
                 let has_held = matches!(status, Some(Status::Ready(..)))
                     && ctx.net.now() < since + LOCKED_NANOS_MAX;
-                let states = has_held.then(|| replies(ctx, poll)).transpose()?;
+                let states = has_held
+                    .then(|| replies(&ctx.node.cluster, poll))
+                    .transpose()?;
                 if let Some(unit) = progress(ctx).unit.take() {
                     ctx.node.loans.borrower.remove(unit);
                 }
                 states.map(|states| KeysStage::Fetching(fetch(ctx, id, &states)))
             }
             KeysStage::Fetching(poll) => {
-                let parts = replies(ctx, poll)?;
+                let parts = replies(&ctx.node.cluster, poll)?;
                 if parts.iter().all(|part| matches!(part, Value::Array(_))) {
                     return Ok(parts);
                 }
@@ -187,14 +192,19 @@ fn fetch(ctx: &mut Context<'_, '_, '_>, id: u64, states: &[Value]) -> u64 {
 fn ask<'m>(ctx: &mut Context<'_, '_, '_>, messages: impl Iterator<Item = Message<'m>>) -> u64 {
     let questions = (0..).zip(messages.map(|it| it.encode()));
     let topic = Topic::Keys(ctx.node.engine.owners().steps());
-    let token = poll::begin(ctx.node, ctx.net, (topic, ctx.db), questions.collect());
+    let token = poll::begin(
+        &mut ctx.node.cluster,
+        ctx.net,
+        (topic, ctx.db),
+        questions.collect(),
+    );
     progress(ctx).polls.push(token);
     token
 }
 
 /// The replies of a poll, by shard.
-fn replies(ctx: &Context<'_, '_, '_>, token: u64) -> Result<Vec<Value>, Interruption> {
-    let poll = ctx.node.cluster.poll(token).filter(|it| it.is_complete());
+fn replies(cluster: &Cluster, token: u64) -> Result<Vec<Value>, Interruption> {
+    let poll = cluster.poll(token).filter(|it| it.is_complete());
     let poll = poll.ok_or(Interruption::Waits(Reason::Poll(token)))?;
     poll.values().map_err(|(_, text)| Interruption::Fails(text))
 }

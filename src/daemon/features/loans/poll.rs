@@ -2,6 +2,7 @@
 
 use crate::node::Node;
 use crate::node::context::Context;
+use crate::node::peers::Cluster;
 use crate::node::peers::gathering::{Gathering, Purpose, Topic};
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
 use crate::node::peers::routes::Kind;
@@ -14,12 +15,12 @@ pub type Question = (u16, Box<[u8]>);
 
 /// Sends requests without an effect of their own. Returns the token of the poll.
 pub fn begin(
-    node: &mut Node,
+    cluster: &mut Cluster,
     net: &mut Net<'_, Node>,
     (topic, db): (Topic, u8),
     questions: Vec<Question>,
 ) -> u64 {
-    let peers = node.cluster.peers_mut().expect("only a cluster has polls");
+    let peers = cluster.peers_mut().expect("only a cluster has polls");
     let token = peers
         .gatherings
         .begin(Purpose::Poll(topic), questions.len());
@@ -66,7 +67,8 @@ pub fn complete(
         find(ctx, &topic),
         ctx.progress.as_mut().ok_or(Reason::Shards)?,
     );
-    let token = known.unwrap_or_else(|| begin(ctx.node, ctx.net, (topic, ctx.db), questions()));
+    let token = known
+        .unwrap_or_else(|| begin(&mut ctx.node.cluster, ctx.net, (topic, ctx.db), questions()));
     progress.polls.extend(known.is_none().then_some(token));
     match ctx
         .node

@@ -77,7 +77,14 @@ pub(crate) fn tick(node: &mut Node, now: Nanos) {
         if let Some(client) = node.clients.get_mut(conn) {
             client.pending.spread.recalled_at = Some(now);
             let message = Message::Recall(client.id, &ids);
-            forward::send_own(node, now, shard, false, &message);
+            forward::send_own(
+                &mut node.clients,
+                &mut node.cluster,
+                now,
+                shard,
+                false,
+                &message,
+            );
         }
     }
 }
@@ -129,7 +136,7 @@ pub(crate) fn on_recalled(node: &mut Node, now: Nanos, id: u64) -> Option<u16> {
         && let ReplyTo::Client(ticket) = request.reply_to
     {
         // The numbers of this node belong to a shard.
-        sessions::on_finished(node, &request, 0);
+        sessions::on_finished(&mut node.clients, &mut node.cluster, &request, 0);
         request.id.take_if(|id| !id.is_of_client());
         request.is_unnumbered_read = false;
         node.metrics.stats.loans.recalled += 1;

@@ -21,7 +21,7 @@ use crate::engine::interpreter::remote::needs_only_outline;
 use crate::engine::keyspace::Keyspace;
 use crate::engine::transcript::Transcript;
 use crate::loan::borrower::Loan;
-use crate::node::Node;
+use crate::node::Engine;
 use crate::reactor::timer::Nanos;
 use crate::script::Scripts;
 use crate::script::commands::Commands;
@@ -49,12 +49,12 @@ const BYTES_MAX: usize = 16 << 20;
 pub(super) type Clock<'c> = &'c mut dyn FnMut() -> Nanos;
 
 /// In `main`: lets the next run record its script, if a rehearsal is due after so many runs.
-pub(super) fn prepare(node: &Node, runs: u32, seed: u64) {
+pub(super) fn prepare(engine: &Engine, runs: u32, seed: u64) {
     let first = buggify::size(Size::LentKey, RUNS_MIN).min(RUNS_MIN) as u32;
     // A run between two rehearsals corrects the arguments that come from other keys.
     let period = 2 * (runs / PATIENT_RUNS).next_power_of_two();
     let is_due = runs >= first && (runs - first).is_multiple_of(period);
-    if is_due && let Some(mut transcript) = node.engine.keyspace.transcript() {
+    if is_due && let Some(mut transcript) = engine.keyspace.transcript() {
         *transcript = Transcript::Wanted(seed);
     }
 }

@@ -15,8 +15,8 @@ use crate::exec::sizes::LONG_BYTES;
 use crate::features::search::long_documents;
 use crate::loan::BYTES_MAX;
 use crate::loan::message::{Demand, Refusal};
-use crate::node::Node;
 use crate::node::context::Context;
+use crate::node::{Engine, Node};
 use crate::store::images::Lent;
 use crate::store::types::excerpts;
 use crate::wire::request::Args;
@@ -37,13 +37,13 @@ pub(crate) fn forward(
 }
 
 /// In a lender: the keys of a demand as they are now.
-pub(super) fn lent<'a>(node: &'a Node, shard: u16, demand: &'a Demand) -> Lent<'a> {
+pub(super) fn lent<'a>(engine: &'a Engine, shard: u16, demand: &'a Demand) -> Lent<'a> {
     Lent {
-        store: node.engine.keyspace.shard(shard).store(),
+        store: engine.keyspace.shard(shard).store(),
         claim: &demand.claim,
         unread: &demand.unread,
         queries: demand.queries.0.as_ref(),
-        at_ms: node.engine.at_ms(),
+        at_ms: engine.at_ms(),
     }
 }
 
@@ -67,7 +67,7 @@ pub(super) fn grant(
     lock_ms: u64,
     clock: Clock<'_>,
 ) -> Result<(Vec<u8>, Option<Answers>), Refusal> {
-    let lent = lent(node, shard, demand);
+    let lent = lent(&node.engine, shard, demand);
     let Some(queries) = &demand.queries.0 else {
         return Ok((lent.images(), None));
     };

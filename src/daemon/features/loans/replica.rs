@@ -219,7 +219,7 @@ impl Keys for Leading<'_> {
             contents.answers = answers;
             images
         };
-        cold_keys::release(self.node, self.shard, request);
+        cold_keys::release(&mut self.node.tiering, self.shard, request);
         let lacks =
             |space| admit::write_error(self.node, self.shard, space, Lack::default()).is_some();
         let contents = Contents {
@@ -303,14 +303,14 @@ impl Leading<'_> {
     }
 
     fn lent<'a>(&'a self, demand: &'a Demand) -> Lent<'a> {
-        remote::lent(self.node, self.shard, demand)
+        remote::lent(&self.node.engine, self.shard, demand)
     }
 
     fn refusal(&self, demand: &Demand) -> Option<Refusal> {
         let lent = self.lent(demand);
         let is_overtaken = demand.pipeline.as_ref().is_some_and(|(id, numbers)| {
             decode_numbers(numbers).is_ok_and(|it| lent.store.sessions().is_overtaken(*id, &it))
-                && once::may_have_ended(self.node, self.shard, *id)
+                && once::may_have_ended(&self.node.engine, self.shard, *id)
         });
         match is_overtaken {
             true => Some(Refusal::Overtaken),

@@ -19,14 +19,15 @@ use crate::exec::wake;
 use crate::loan::message::Message;
 use crate::node::Node;
 use crate::node::context::Context;
+use crate::node::peers::Cluster;
 use crate::node::peers::frames::{self, Head};
 use crate::reactor::app::Cx;
 use crate::reactor::timer::Nanos;
 use crate::topology::map::{NodeId, ReplicaId};
 
 /// Sends a request to a node. It is lost if there is no link.
-fn send(node: &mut Node, to: NodeId, name: &[u8], value: &impl Encoded) {
-    if let Some(link) = node.cluster.peers_mut().and_then(|peers| peers.link_to(to)) {
+fn send(cluster: &mut Cluster, to: NodeId, name: &[u8], value: &impl Encoded) {
+    if let Some(link) = cluster.peers_mut().and_then(|peers| peers.link_to(to)) {
         let args = frames::command(&[name, &value.encode()]);
         frames::put_request(&mut link.requests, Head::of_node(0), args.args());
     }
@@ -41,14 +42,19 @@ pub fn flush(node: &mut Node) {
             MAIN
         };
         if let Some(leader) = forward::leader_of(node, shard) {
-            send(node, leader, b"LOAN", &(node.engine.at_ms(), message));
+            send(
+                &mut node.cluster,
+                leader,
+                b"LOAN",
+                &(node.engine.at_ms(), message),
+            );
         }
     }
 }
 
 /// LEADER: notes the leader of a shard of which this node may have no replica.
-pub fn on_leader(node: &mut Node, bytes: &[u8]) {
-    if let (Ok((shard, leader)), Some(peers)) = (Encoded::decode(bytes), node.cluster.peers_mut()) {
+pub fn on_leader(cluster: &mut Cluster, bytes: &[u8]) {
+    if let (Ok((shard, leader)), Some(peers)) = (Encoded::decode(bytes), cluster.peers_mut()) {
         peers.requests.set_hint(shard, leader);
     }
 }
@@ -86,7 +92,7 @@ pub fn receive(ctx: &mut Context<'_, '_, '_>, bytes: &[u8]) {
             .keyspace
             .leader(to)
             .map(|id| ReplicaId(id).node());
-        send(node, sender, b"LEADER", &(to, leader));
+        send(&mut node.cluster, sender, b"LEADER", &(to, leader));
     }
 }
 
@@ -109,7 +115,9 @@ fn deliver(node: &mut Node, now: Nanos, lender: u16, message: Message) {
             .into_iter()
             .for_each(|lock| borrower.on_held(lender, lock)),
         Message::Returned(lock) => borrower.on_returned(lender, lock),
-        Message::Ready(waiter) => waiters::on_ready(node, now, &waiter),
+        Message::Ready(waiter) => {
+            waiters::on_ready(&mut node.waiting, &mut node.cluster, now, &waiter)
+        }
     }
 }
 
@@ -130,7 +138,7 @@ pub fn advance(cx: &mut Cx<'_, Node>, handle: Handle) -> bool {
         .filter(|(_, it)| !it.lender.is_idle() || !it.waiters.is_empty());
     for shard in busy.map(|(&shard, _)| shard).collect::<Vec<u16>>() {
         if can_write(node, shard) {
-            waiters::check(node, shard);
+            waiters::check(&node.engine, &mut node.loans, shard);
             replica::advance_lender(node, &mut cx.net, shard);
         }
     }
@@ -187,7 +195,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     }
     replica::update_roles(node, &mut cx.net);
     node.waiting.requests.are_forwarded_due = true;
-    cut::tick(node);
+    cut::tick(&mut node.loans);
     contention::tick(node, cx.net.now());
     for shard in MAIN + 1..node.engine.keyspace.count() {
         let is_lending = node.loans.lending.contains_key(&shard)

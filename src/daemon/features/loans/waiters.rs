@@ -9,10 +9,11 @@ use std::collections::BTreeSet;
 
 use crate::command::ranges::MAIN;
 use crate::exec::wake;
+use crate::features::loans::state::Loans;
 use crate::loan::message::{Message, RemoteWaiter};
-use crate::node::Node;
 use crate::node::clients::blocked::Interest;
-use crate::node::peers::messages;
+use crate::node::peers::{Cluster, messages};
+use crate::node::{Engine, Node, Waiting};
 use crate::reactor::timer::Nanos;
 
 /// Ticks between two transmissions of a waiter.
@@ -38,7 +39,7 @@ pub fn repeat(node: &mut Node) {
 /// In a lender: receives AWAIT.
 pub fn on_await(node: &mut Node, shard: u16, waiter: RemoteWaiter) {
     let args = messages::arguments(&waiter.1).unwrap_or_default();
-    let keys = wake::needed_keys(node, shard, waiter.0, args.args());
+    let keys = wake::needed_keys(&node.engine, shard, waiter.0, args.args());
     super::replica::with_lender(node, shard, |it, _| {
         it.waiters.insert(waiter, (keys, KEPT_TICKS));
         it.checked = 0;
@@ -46,11 +47,10 @@ pub fn on_await(node: &mut Node, shard: u16, waiter: RemoteWaiter) {
 }
 
 /// In a lender: reports the waiters for which one of its keys has an element.
-pub fn check(node: &mut Node, shard: u16) {
+pub fn check(engine: &Engine, loans: &mut Loans, shard: u16) {
     debug_assert_ne!(shard, MAIN);
-    let applied = node.engine.keyspace.applied(shard);
-    let Some(lending) = node
-        .loans
+    let applied = engine.keyspace.applied(shard);
+    let Some(lending) = loans
         .lending
         .get_mut(&shard)
         .filter(|it| it.checked != applied)
@@ -59,10 +59,10 @@ pub fn check(node: &mut Node, shard: u16) {
     };
     lending.checked = applied;
     let is_ready = |(db, args): &&RemoteWaiter| {
-        messages::arguments(args).is_some_and(|it| wake::can_serve(node, shard, *db, it.args()))
+        messages::arguments(args).is_some_and(|it| wake::can_serve(engine, shard, *db, it.args()))
     };
-    let store = node.engine.keyspace.shard(shard).store();
-    let all = node.loans.lending[&shard].waiters.iter();
+    let store = engine.keyspace.shard(shard).store();
+    let all = loans.lending[&shard].waiters.iter();
     let possible = all.filter(|((db, _), (keys, _))| {
         keys.is_empty() || keys.iter().any(|key| store.lookup(*db, key, 0).is_some())
     });
@@ -70,13 +70,18 @@ pub fn check(node: &mut Node, shard: u16) {
     let ready: Vec<_> = ready
         .map(|it| (shard, Message::Ready(it.clone())))
         .collect();
-    node.loans.outgoing.extend(ready);
+    loans.outgoing.extend(ready);
 }
 
 /// In `main`: lets the first client with this command run it again; all of them if it removes nothing.
-pub fn on_ready(node: &mut Node, now: Nanos, (db, args): &RemoteWaiter) {
+pub fn on_ready(
+    waiting: &mut Waiting,
+    cluster: &mut Cluster,
+    now: Nanos,
+    (db, args): &RemoteWaiter,
+) {
     let (args, mut numbers) = (messages::arguments(args).unwrap_or_default(), Vec::new());
-    for (number, waiter) in node.waiting.blocked.queues.borrowing() {
+    for (number, waiter) in waiting.blocked.queues.borrowing() {
         if waiter.ticket.db == *db && waiter.args.args().iter().eq(args.args().iter()) {
             numbers.push(number);
             if waiter.interest != Interest::Entries {
@@ -85,8 +90,8 @@ pub fn on_ready(node: &mut Node, now: Nanos, (db, args): &RemoteWaiter) {
         }
     }
     for number in numbers {
-        if let Some(waiter) = node.waiting.blocked.queues.take(number) {
-            wake::notify(node, now, waiter);
+        if let Some(waiter) = waiting.blocked.queues.take(number) {
+            wake::notify(waiting, cluster, now, waiter);
         }
     }
 }

@@ -9,6 +9,7 @@ use crate::cluster::forwarding::forward;
 use crate::command::codec::Encoded;
 use crate::command::layout::Layout;
 use crate::command::ranges::MAIN;
+use crate::features::moves::state::Moves;
 use crate::node::Node;
 use crate::node::clients::ticket::Ticket;
 use crate::node::peers::frames::{self, Head};
@@ -45,11 +46,10 @@ pub fn flush(node: &mut Node) {
 }
 
 /// Receives a committed layout.
-pub fn receive(node: &mut Node, bytes: &[u8]) {
+pub fn receive(moves: &mut Moves, bytes: &[u8]) {
     match Arc::<Layout>::decode(bytes) {
         Ok(layout) => {
-            node.moves.announced = node
-                .moves
+            moves.announced = moves
                 .announced
                 .take()
                 .into_iter()
@@ -77,7 +77,7 @@ pub fn on_accepted(cx: &mut Cx<'_, Node>, ticket: &Ticket, (outcome, response): 
     let Some(layout) = response.strip_prefix(&[ACCEPTED]) else {
         return forward::deliver(cx, ticket, (outcome, response));
     };
-    receive(cx.app, layout);
+    receive(&mut cx.app.moves, layout);
     forward::deliver(
         cx,
         ticket,

@@ -23,7 +23,7 @@ use crate::exec::blocking::can_write;
 use crate::exec::run;
 use crate::node::Node;
 use crate::node::context::{Context, Flow};
-use crate::node::peers::frames;
+use crate::node::peers::{Cluster, frames};
 use crate::node::waits::Reason;
 use crate::store::census::Census;
 use crate::wire::number;
@@ -41,16 +41,15 @@ pub fn is_move(command: CommandId) -> bool {
 }
 
 /// The number of shards over which a cluster with one shard spreads its keys.
-fn default_shards(node: &Node) -> u16 {
-    let nodes = node
-        .cluster
+fn default_shards(cluster: &Cluster) -> u16 {
+    let nodes = cluster
         .place()
         .map_or(0, |(map, _)| map.active_nodes().len());
     (nodes * SHARDS_PER_NODE).clamp(SHARDS_MIN, SHARDS_MAX.into()) as u16
 }
 
 /// The move that a command requests, and whether it is forced.
-fn parse(node: &Node, command: CommandId, args: Args<'_>) -> Result<(Move, bool), String> {
+fn parse(cluster: &Cluster, command: CommandId, args: Args<'_>) -> Result<(Move, bool), String> {
     let (word, is_forced) = (
         args.at(2),
         args.get(3).is_some_and(|it| parse::is(it, "FORCE")),
@@ -72,7 +71,7 @@ fn parse(node: &Node, command: CommandId, args: Args<'_>) -> Result<(Move, bool)
         _ if word.ends_with(b"*") && !is_forced && command == ClusterSpread => {
             return Err("ERR a prefix is not a pattern: leave out the *, or add FORCE if it belongs to the keys".to_owned());
         }
-        ClusterSpread => Move::Spread(word.into(), default_shards(node)),
+        ClusterSpread => Move::Spread(word.into(), default_shards(cluster)),
         _ => Move::Gather(word.into()),
     };
     Ok((request, is_forced))
@@ -80,14 +79,14 @@ fn parse(node: &Node, command: CommandId, args: Args<'_>) -> Result<(Move, bool)
 
 /// Sends the command of a client to the leader of `main`.
 pub fn request(ctx: &mut Context<'_, '_, '_>, command: CommandId, args: Args<'_>) -> Flow {
-    if route::has_no_map(ctx.node) {
+    if route::has_no_map(&ctx.node.cluster) {
         return bootstrap::refuse(ctx);
     } else if ctx.node.engine.owners().shards() > SHARDS_MAX {
         return ctx.error("ERR keys cannot move in a cluster with more than 1024 shards");
     } else if command == ClusterPrefixes && args.len() > 3 {
         return ctx.error("ERR syntax error");
     } else if is_move(command)
-        && let Err(text) = parse(ctx.node, command, args)
+        && let Err(text) = parse(&ctx.node.cluster, command, args)
     {
         return ctx.error(&text);
     }
@@ -120,7 +119,7 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, command: CommandId, args: Args<'_>) 
     let layout =
         latest.unwrap_or_else(|| Arc::new(Layout::first(ctx.node.engine.owners().first_shards())));
     if command == ClusterCrossings {
-        reports::crossings(ctx.node, &layout, &mut ctx.reply);
+        reports::crossings(&ctx.node.moves, &layout, &mut ctx.reply);
         return Some(Flow::Continue);
     }
     // The keys of the last step are in no shard until they have returned.
@@ -149,9 +148,14 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, command: CommandId, args: Args<'_>) 
         .collect();
     if is_move(command) {
         return Some(run::effect(ctx, command, MAIN, |ctx| {
-            if let Err(text) = shards
-                .and_then(|shards| accept(ctx, &layout, parse(ctx.node, command, args)?, &shards))
-            {
+            if let Err(text) = shards.and_then(|shards| {
+                accept(
+                    ctx,
+                    &layout,
+                    parse(&ctx.node.cluster, command, args)?,
+                    &shards,
+                )
+            }) {
                 ctx.reply.error(&text);
             }
         }));
@@ -159,11 +163,11 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, command: CommandId, args: Args<'_>) 
     match shards {
         Err(text) => ctx.reply.error(&text),
         Ok(shards) if command == ClusterRanges => {
-            reports::ranges(ctx.node, &layout, &shards, &mut ctx.reply);
+            reports::ranges(&ctx.node.moves, &layout, &shards, &mut ctx.reply);
         }
         Ok(shards) => reports::prefixes(
             ctx.node,
-            (&layout, default_shards(ctx.node)),
+            (&layout, default_shards(&ctx.node.cluster)),
             (&shards, args.get(2)),
             &mut ctx.reply,
         ),

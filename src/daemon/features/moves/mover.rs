@@ -24,10 +24,12 @@ use crate::command::ranges::MAIN;
 use crate::compact::CollectMap;
 use crate::exec::blocking::can_write;
 use crate::features::loans::replica::with_borrower;
+use crate::features::loans::state::Loans;
+use crate::features::moves::state::Moves;
 use crate::loan::borrower::Status;
 use crate::loan::message::{Contents, Demand};
-use crate::node::Node;
 use crate::node::peers::gathering::Topic;
+use crate::node::{Config, Node};
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 use crate::store::departure::Departure;
@@ -91,7 +93,7 @@ pub fn advance(node: &mut Node, net: &mut Net<'_, Node>) {
         let extended = layout.extended(node.engine.at_ms());
         return commands::log_layout(node, Arc::new(extended));
     }
-    give_way(node, net);
+    give_way(&mut node.moves, &node.config, net);
     let (version, is_due) = (layout.boundary.version, is_due(node, &layout, net.now()));
     let (mover, loans) = (&mut node.moves.mover, &mut node.loans);
     // The step would wait for that unit, and all later units for the step. It keeps its place in the queue.
@@ -152,13 +154,21 @@ pub fn advance(node: &mut Node, net: &mut Net<'_, Node>) {
     });
     let positions = positions.clone();
     let result = match loans.borrower.status(unit) {
-        Some(Status::Waiting) => return release_if_late(node, net.now(), unit),
+        Some(Status::Waiting) => {
+            return release_if_late(&mut node.loans, &mut node.moves, net.now(), unit);
+        }
         Some(Status::Ready(..)) => execute(node, net, &layout, (unit, positions)),
         Some(Status::Failed(_)) | None => {
             Err("a shard has no leader, or does not answer".to_owned())
         }
     };
-    end_step(node, net.now(), (&layout, unit), result);
+    end_step(
+        &mut node.loans,
+        &mut node.moves,
+        net.now(),
+        (&layout, unit),
+        result,
+    );
 }
 
 /// The positions that the next step may take.
@@ -172,10 +182,10 @@ fn width(mover: &Mover, layout: &Layout) -> u64 {
 
 /// Gives a step up if one shard is slow, as during an election: the clients of the others wait for their locks. It
 /// keeps its place in the queue.
-fn release_if_late(node: &mut Node, now: Nanos, unit: u64) {
-    let mover = &mut node.moves.mover;
+fn release_if_late(loans: &mut Loans, moves: &mut Moves, now: Nanos, unit: u64) {
+    let mover = &mut moves.mover;
     if (1..PAUSE_NANOS).contains(&mover.patience) && now > mover.last.0 + mover.patience {
-        node.loans.borrower.remove(unit);
+        loans.borrower.remove(unit);
         (mover.step, mover.rests_until) = (None, now + RELEASE_NANOS);
         mover.patience += mover.patience / 2;
     }
@@ -183,16 +193,17 @@ fn release_if_late(node: &mut Node, now: Nanos, unit: u64) {
 
 /// A step was logged, or is given up.
 fn end_step(
-    node: &mut Node,
+    loans: &mut Loans,
+    moves: &mut Moves,
     now: Nanos,
     (layout, unit): (&Layout, u64),
     result: Result<(), String>,
 ) {
-    node.loans.borrower.end_reservation();
-    let mover = &mut node.moves.mover;
+    loans.borrower.end_reservation();
+    let mover = &mut moves.mover;
     mover.held_up_since = None;
     if let Err(reason) = &result {
-        node.loans.borrower.remove(unit);
+        loans.borrower.remove(unit);
         mover.rests_until = now + PAUSE_NANOS;
         if mover.pause.as_ref() != Some(reason) {
             log::warn!("{} is paused: {reason}", layout.moves[0]);
@@ -202,15 +213,15 @@ fn end_step(
 }
 
 /// Once after each committed step: rests if clients write.
-fn give_way(node: &mut Node, net: &mut Net<'_, Node>) {
-    let mover = &mut node.moves.mover;
-    if mover.last.1 < LIGHT_BYTES || node.config.values.number("move-rate") > 0 {
+fn give_way(moves: &mut Moves, config: &Config, net: &mut Net<'_, Node>) {
+    let mover = &mut moves.mover;
+    if mover.last.1 < LIGHT_BYTES || config.values.number("move-rate") > 0 {
         return;
     }
     let bytes = std::mem::take(&mut mover.last.1);
     let took_ms = (net.now() - mover.last.0) / 1_000_000;
     log::debug!("a step has moved {bytes} bytes in {took_ms} ms");
-    if mover.is_lender_busy || node.moves.writes.in_last_second() >= BUSY_WRITES {
+    if mover.is_lender_busy || moves.writes.in_last_second() >= BUSY_WRITES {
         let rest = (REST_FACTOR * (net.now() - mover.last.0)).min(PAUSE_NANOS);
         mover.rests_until = mover.rests_until.max(net.now() + rest);
         net.request_turn_at(net.now() + rest);
@@ -218,9 +229,9 @@ fn give_way(node: &mut Node, net: &mut Net<'_, Node>) {
 }
 
 /// The time that so many bytes take at the rate of the option.
-fn paced(node: &Node, bytes: u64) -> Nanos {
+fn paced(config: &Config, bytes: u64) -> Nanos {
     (bytes * 1_000_000_000)
-        .checked_div(node.config.values.number("move-rate"))
+        .checked_div(config.values.number("move-rate"))
         .unwrap_or(0)
 }
 
@@ -231,7 +242,7 @@ fn is_due(node: &Node, layout: &Layout, now: Nanos) -> bool {
     } = node.moves.mover;
     !layout.moves.is_empty()
         && now >= rests_until
-        && (layout.boundary.preparing > 0 || now >= last.0 + paced(node, last.1))
+        && (layout.boundary.preparing > 0 || now >= last.0 + paced(&node.config, last.1))
         && node.waiting.pause.is_none()
         && node.cluster.place().is_some_and(|(map, _)| {
             map.growth.is_some() && map.used_shards() == layout.to.slots.shards
@@ -281,7 +292,8 @@ fn execute(
     });
     report(layout, &handover);
     plan_next(
-        node,
+        &mut node.moves,
+        &node.config,
         net,
         layout,
         &handover,
@@ -299,7 +311,7 @@ fn fitting(
     layout: &Layout,
     found: &[(&Departure, &[u8])],
 ) -> Result<Handover, String> {
-    let handover = Handover::of(layout, found, node, false);
+    let handover = Handover::of(layout, found, &node.engine, false);
     let Advance { begun, bytes, .. } = handover.advance;
     let fits = begun.map_or(Ok(()), |it| room::check_copy(node, it));
     let copy_fails = match fits {
@@ -316,7 +328,7 @@ fn fitting(
     if node.moves.mover.copy_failures < COPY_ATTEMPTS || !can_give_up {
         return Err(copy_fails);
     }
-    let handover = Handover::of(layout, found, node, true);
+    let handover = Handover::of(layout, found, &node.engine, true);
     room::take(node, &handover.gains).map(|()| handover)
 }
 
@@ -338,7 +350,8 @@ fn report(layout: &Layout, handover: &Handover) {
 
 /// Sets the size and the time of the step after this one. `keys`: those of all shards that lose some.
 fn plan_next(
-    node: &mut Node,
+    moves: &mut Moves,
+    config: &Config,
     net: &mut Net<'_, Node>,
     layout: &Layout,
     Handover { advance, bytes, .. }: &Handover,
@@ -346,11 +359,11 @@ fn plan_next(
 ) {
     let bytes = if advance.is_urgent { 0 } else { *bytes };
     let (budget, width, delay) = (
-        step::budget(node),
+        step::budget(config),
         advance.end - layout.boundary.start,
-        paced(node, bytes),
+        paced(config, bytes),
     );
-    let mover = &mut node.moves.mover;
+    let mover = &mut moves.mover;
     // A step that lists tags or copies a large bundle shows nothing about the sizes of the next keys.
     if layout.boundary.preparing > 0 || width > 0 && layout.copying().is_none() {
         let by_bytes = (width * budget.bytes as u64 / bytes.max(1))

@@ -10,6 +10,7 @@ use crate::command::codec::Key;
 use crate::command::layout::{Layout, POSITIONS};
 use crate::command::ranges::{MAIN, Move, PREFIX_BYTES_MAX, Ranges, common_len};
 use crate::compact::{CollectMap, CompactSort};
+use crate::features::moves::state::Moves;
 use crate::node::Node;
 use crate::node::stats::overview::number_in;
 use crate::store::census::Census;
@@ -52,7 +53,7 @@ fn placement(ranges: &Ranges, prefix: &[u8]) -> Field<'static> {
 }
 
 /// The ranges after the accepted moves, those that these end, and the keys that are elsewhere.
-pub(super) fn ranges(node: &Node, layout: &Layout, shards: &[Census], reply: &mut Reply<'_>) {
+pub(super) fn ranges(moves: &Moves, layout: &Layout, shards: &[Census], reply: &mut Reply<'_>) {
     let (goal, mut all) = (layout.goal(), layout.from.clone());
     all.prefixes.extend(
         layout
@@ -71,7 +72,7 @@ pub(super) fn ranges(node: &Node, layout: &Layout, shards: &[Census], reply: &mu
         let [keys, bytes] = sizes.entry(all.range_of(&share.name.text).0).or_default();
         (*keys, *bytes) = (*keys + share.keys, *bytes + share.bytes);
     }
-    let exceptions = exceptions(node, layout);
+    let exceptions = exceptions(moves, layout);
     reply.array(sizes.len() + exceptions.len());
     let mut put = |prefix: &[u8],
                    place: Field<'_>,
@@ -99,7 +100,7 @@ pub(super) fn ranges(node: &Node, layout: &Layout, shards: &[Census], reply: &mu
     for (prefix, size) in sizes {
         let state = match (
             layout.from.differs_at(&layout.to, prefix),
-            &node.moves.mover.pause,
+            &moves.mover.pause,
         ) {
             (true, Some(reason)) => ("paused", progress, reason.as_str()),
             (true, None) => ("moving", progress, copied.as_str()),
@@ -120,7 +121,7 @@ pub(super) fn ranges(node: &Node, layout: &Layout, shards: &[Census], reply: &mu
 }
 
 /// The keys and tags that are not where their ranges place them, each with its state and the reason.
-fn exceptions<'l>(node: &Node, layout: &'l Layout) -> Vec<(&'l [u8], &'static str, String)> {
+fn exceptions<'l>(moves: &Moves, layout: &'l Layout) -> Vec<(&'l [u8], &'static str, String)> {
     let pinned = layout.to.pinned.iter().map(|(key, shard)| {
         let reason =
             format!("this key stays in shard {shard} until its own move: it had more than 16 MiB");
@@ -140,7 +141,7 @@ fn exceptions<'l>(node: &Node, layout: &'l Layout) -> Vec<(&'l [u8], &'static st
     let is_uniting = layout.moves.first() == Some(&Move::Unite);
     let uniting = layout.from.pinned.keys().filter(|_| is_uniting);
     let moving = uniting.chain(layout.from.stayed.keys().filter(is_ahead));
-    let moving = moving.map(|name| match &node.moves.mover.pause {
+    let moving = moving.map(|name| match &moves.mover.pause {
         Some(reason) => (&name[..], "paused", reason.clone()),
         None => (&name[..], "moving", String::new()),
     });
@@ -289,9 +290,9 @@ pub(super) fn prefixes(
 }
 
 /// The commands and scripts that have recently written across shards, by the prefix of the keys that they borrow.
-pub(super) fn crossings(node: &Node, layout: &Layout, reply: &mut Reply<'_>) {
+pub(super) fn crossings(moves: &Moves, layout: &Layout, reply: &mut Reply<'_>) {
     let (writes, ranges, mut counts) = (
-        &node.moves.writes,
+        &moves.writes,
         &layout.to,
         BTreeMap::<(&[u8], &str), u64>::new(),
     );

@@ -106,7 +106,10 @@ pub(super) fn check(
     let Some((map, _)) = node.cluster.place() else {
         return Ok(());
     };
-    let (after, absences) = (sizes::predicted(shards, goal), absences::of(node, now, map));
+    let (after, absences) = (
+        sizes::predicted(shards, goal),
+        absences::of(&node.cluster, &node.config, now, map),
+    );
     let weight = sizes::weight(&after, goal.slots.shards).round() as u16;
     let grown =
         plan::grow(map, (goal.slots.shards, weight), &absences).unwrap_or_else(|| map.clone());

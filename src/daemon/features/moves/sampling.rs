@@ -47,7 +47,10 @@ fn sample(node: &mut Node, unit: &Unit<'_>) {
                 Program::Script(hash) => format!("evalsha {hash}"),
                 Program::Function(name) => format!("fcall {name}"),
             };
-            (command.into(), !confinement::holds(node, &call.program))
+            (
+                command.into(),
+                !confinement::holds(&node.scripts, &call.program),
+            )
         }
         Work::Transaction(_) => (unit.spec.name.into(), unit.has_script()),
         _ => (unit.spec.name.into(), false),

@@ -8,11 +8,11 @@ use crate::command::codec::Encoded;
 use crate::command::layout::Layout;
 use crate::command::ranges::{MAIN, Ranges};
 use crate::features::loans::poll::{self, Question};
-use crate::node::Node;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::gathering::{Gathering, Topic};
 use crate::node::peers::messages::Message;
 use crate::node::waits::Reason;
+use crate::node::{Engine, Node};
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 use crate::store::census::Census;
@@ -34,16 +34,16 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, shard: u16, count: u16) -> Flow {
         return Flow::Waits(Reason::Log(shard));
     }
     ctx.reply
-        .raw(&(COUNTED, own(ctx.node, shard, count)).encode());
+        .raw(&(COUNTED, own(&ctx.node.engine, shard, count)).encode());
     Flow::Continue
 }
 
-fn own(node: &Node, shard: u16, count: u16) -> Census {
-    node.engine
+fn own(engine: &Engine, shard: u16, count: u16) -> Census {
+    engine
         .keyspace
         .shard(shard)
         .store()
-        .census(count.into(), node.engine.at_ms())
+        .census(count.into(), engine.at_ms())
 }
 
 fn questions(shards: u16, count: u16) -> Vec<Question> {
@@ -53,11 +53,11 @@ fn questions(shards: u16, count: u16) -> Vec<Question> {
 }
 
 /// The census of each shard, from the replies of a poll. One that has not answered has none.
-fn collect(node: &Node, replies: &[Vec<u8>], count: u16) -> Vec<Option<Census>> {
+fn collect(engine: &Engine, replies: &[Vec<u8>], count: u16) -> Vec<Option<Census>> {
     let others = replies
         .iter()
         .map(|it| Census::decode(it.strip_prefix(&[COUNTED])?).ok());
-    [Some(own(node, MAIN, count))]
+    [Some(own(engine, MAIN, count))]
         .into_iter()
         .chain(others)
         .collect()
@@ -67,12 +67,12 @@ fn collect(node: &Node, replies: &[Vec<u8>], count: u16) -> Vec<Option<Census>> 
 pub(super) fn of_all(ctx: &mut Context<'_, '_, '_>) -> Result<Vec<Option<Census>>, Reason> {
     let shards = ctx.node.engine.owners().shards();
     if shards == 1 {
-        return Ok(collect(ctx.node, &[], SAMPLED_KEYS));
+        return Ok(collect(&ctx.node.engine, &[], SAMPLED_KEYS));
     }
     let questions = || questions(shards, SAMPLED_KEYS);
     let token = poll::complete(ctx, Topic::Sizes(shards), questions)?;
     let poll = ctx.node.cluster.poll(token).expect("the poll is complete");
-    Ok(collect(ctx.node, &poll.replies, SAMPLED_KEYS))
+    Ok(collect(&ctx.node.engine, &poll.replies, SAMPLED_KEYS))
 }
 
 /// The bytes of each shard once its keys have these owners.
@@ -118,7 +118,7 @@ pub(super) fn weigh(node: &mut Node, net: &mut Net<'_, Node>, layout: &Layout) {
         if net.now() >= node.moves.mover.weighed_at + known.map_or(URGENT_NANOS, |_| REGULAR_NANOS)
         {
             let token = poll::begin(
-                node,
+                &mut node.cluster,
                 net,
                 (Topic::Sizes(layout.shards), 0),
                 questions(layout.shards, count),
@@ -133,7 +133,9 @@ pub(super) fn weigh(node: &mut Node, net: &mut Net<'_, Node>, layout: &Layout) {
         return;
     };
     node.moves.mover.weighing = None;
-    let shards: Option<Vec<Census>> = collect(node, &poll.replies, count).into_iter().collect();
+    let shards: Option<Vec<Census>> = collect(&node.engine, &poll.replies, count)
+        .into_iter()
+        .collect();
     let weight = shards
         .filter(|_| count > 0 || layout.moves.is_empty())
         .map(|it| weight(&predicted(&it, &layout.to), used));
@@ -142,7 +144,8 @@ pub(super) fn weigh(node: &mut Node, net: &mut Net<'_, Node>, layout: &Layout) {
         weight.filter(|now| known.is_none_or(|it| (now - it).abs() > 0.75 + it / 5.0))
     {
         forward::send_own(
-            node,
+            &mut node.clients,
+            &mut node.cluster,
             net.now(),
             META,
             true,

@@ -22,7 +22,7 @@ use crate::directory::formats::layout_format;
 use crate::engine::keyspace::KeyChanges;
 use crate::features::eviction;
 use crate::features::loans::cold_keys;
-use crate::node::Node;
+use crate::node::{Config, Engine, Node};
 use crate::store::census::INDEX_BYTES;
 use crate::store::departure::{Departure, StepRequest};
 use crate::store::moving::budget::Budget;
@@ -34,8 +34,8 @@ const KEYS: usize = 4_000;
 const BYTES: usize = 1 << 20;
 
 /// What a step should read. With a limited rate there are at least ten steps in a second.
-pub fn budget(node: &Node) -> Budget {
-    let rate = Some(node.config.values.number("move-rate") as usize).filter(|&it| it > 0);
+pub fn budget(config: &Config) -> Budget {
+    let rate = Some(config.values.number("move-rate") as usize).filter(|&it| it > 0);
     Budget {
         keys: buggify::size(Size::StepKeys, KEYS),
         bytes: rate.map_or(BYTES, |it| it.div_ceil(10).min(BYTES)),
@@ -44,7 +44,7 @@ pub fn budget(node: &Node) -> Budget {
 
 /// What leaves a shard that this node leads.
 pub fn departure(node: &mut Node, shard: u16, positions: Range<u64>) -> (Departure, Vec<u8>) {
-    let (Budget { keys, bytes }, keyspace) = (budget(node), &node.engine.keyspace);
+    let (Budget { keys, bytes }, keyspace) = (budget(&node.config), &node.engine.keyspace);
     let Some(layout) = keyspace.ledger(shard).committed().layout().cloned() else {
         let departure = Departure {
             end: positions.start,
@@ -104,16 +104,16 @@ impl Handover {
     pub fn of(
         layout: &Layout,
         found: &[(&Departure, &[u8])],
-        node: &Node,
+        engine: &Engine,
         lacks_space: bool,
     ) -> Handover {
-        let HashSeed(first, second) = node.engine.keyspace.shard(0).store().seed();
+        let HashSeed(first, second) = engine.keyspace.shard(0).store().seed();
         let departures: Vec<&Departure> = found.iter().map(|it| it.0).collect();
         let advance = Advance::of(layout, &departures, lacks_space);
         let end = advance.end;
         let next = Arc::new(
             (layout.with_copying(advance.copying.clone(), advance.stayed.as_ref()))
-                .after_step(end, ((first, second), node.engine.at_ms())),
+                .after_step(end, ((first, second), engine.at_ms())),
         );
         let mut gains = vec![0; found.len()];
         if let Some((shard, _)) = advance.records {
@@ -127,7 +127,7 @@ impl Handover {
             next: Arc::clone(&next),
         };
         for new in &mut all.changes[layout.shards.into()..] {
-            node.engine.keyspace.shard(0).store().put_definitions(new);
+            engine.keyspace.shard(0).store().put_definitions(new);
         }
         for (from, &(departure, mut images)) in found.iter().enumerate() {
             while let Ok((Change::One(Op { db, key, .. }), len)) = encode::decode(images)

@@ -15,9 +15,10 @@ use super::indexes::OpenCursor;
 use super::searches::Query;
 use super::{access, jobs, room};
 use crate::command::parse::is;
-use crate::node::Node;
+use crate::features::search::indexes::Indexes;
 use crate::node::auth::permit::Permit;
 use crate::node::context::Context;
+use crate::node::{Engine, Memory, Node};
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 use crate::store::modules::json::write_answer;
@@ -48,7 +49,7 @@ pub(super) fn conclude(
         }
         Outcome::Cursor(rows) => {
             let (id, cursor) = open(node, net, (db, permit, definition), rows)?;
-            Ok(read(node, net, (db, id), cursor, is_resp3))
+            Ok(read(&mut node.indexes, net, (db, id), cursor, is_resp3))
         }
         Outcome::Profiled(outcome, entries) => {
             let (request, source) = ((db, is_resp3, since), (permit, definition));
@@ -119,17 +120,23 @@ pub(super) fn open_listed(
     let (id, mut cursor) = open(node, net, (db, &query.permit, definition), keys)?;
     let permit = query.permit.clone();
     cursor.source = Some(Box::new(query));
-    let page = next_page(node, id, &cursor, permit).expect("it has a source");
+    let page = next_page(&node.engine, &node.memory, id, &cursor, permit).expect("it has a source");
     node.indexes.cursors.insert((db, id), cursor);
     Ok(page)
 }
 
 /// The query of the next read, unless the cursor has its rows.
-fn next_page(node: &Node, id: u64, cursor: &OpenCursor, permit: Permit) -> Option<Box<Query>> {
+fn next_page(
+    engine: &Engine,
+    memory: &Memory,
+    id: u64,
+    cursor: &OpenCursor,
+    permit: Permit,
+) -> Option<Box<Query>> {
     let mut query = cursor.source.clone()?;
     // Each shard gets all keys.
-    let bytes_max = PAGE_KEY_BYTES_MAX
-        .min(jobs::spare_bytes(node) / usize::from(node.engine.owners().shards()));
+    let bytes_max =
+        PAGE_KEY_BYTES_MAX.min(jobs::spare_bytes(memory) / usize::from(engine.owners().shards()));
     (query.manner, query.cursor, query.permit) = (
         Manner::Page(cursor.rows.next_keys(bytes_max)),
         Some(id),
@@ -153,9 +160,16 @@ pub(super) fn read_page(
     let mut cursor = cursors.remove(&(db, id)).ok_or_else(|| not_found(id))?;
     cursor.read_at = net.now();
     if cursor.rows.fill(keys, rows) {
-        return Ok(Ok(read(node, net, (db, id), cursor, is_resp3)));
+        return Ok(Ok(read(&mut node.indexes, net, (db, id), cursor, is_resp3)));
     }
-    let again = next_page(node, id, &cursor, query.permit.clone()).expect("it has a source");
+    let again = next_page(
+        &node.engine,
+        &node.memory,
+        id,
+        &cursor,
+        query.permit.clone(),
+    )
+    .expect("it has a source");
     node.indexes.cursors.insert((db, id), cursor);
     Ok(Err(again))
 }
@@ -173,8 +187,8 @@ fn not_found(id: u64) -> Error {
 }
 
 /// Ends a cursor, and returns the error of its reads.
-pub(super) fn end(node: &mut Node, net: &mut Net<'_, Node>, key: (u8, u64)) -> Error {
-    if let Some(cursor) = node.indexes.cursors.remove(&key) {
+pub(super) fn end(indexes: &mut Indexes, net: &mut Net<'_, Node>, key: (u8, u64)) -> Error {
+    if let Some(cursor) = indexes.cursors.remove(&key) {
         discard(net, cursor);
     }
     not_found(key.1)
@@ -188,7 +202,7 @@ fn discard(net: &mut Net<'_, Node>, cursor: OpenCursor) {
 
 /// The next rows, and the id or 0. A cursor with further rows is kept.
 fn read(
-    node: &mut Node,
+    indexes: &mut Indexes,
     net: &mut Net<'_, Node>,
     (db, mut id): (u8, u64),
     mut cursor: OpenCursor,
@@ -197,7 +211,7 @@ fn read(
     let rows = cursor.rows.read(is_resp3);
     cursor.is_known = true;
     if !cursor.rows.is_empty() {
-        node.indexes.cursors.insert((db, id), cursor);
+        indexes.cursors.insert((db, id), cursor);
     } else {
         id = 0;
         if cursor.source.is_some() {
@@ -246,21 +260,33 @@ pub(super) fn command(
     }
     cursor.rows.count = count.map_or(cursor.rows.count, |it| it as usize);
     cursor.read_at = ctx.net.now();
-    if let Some(page) = next_page(ctx.node, id, &cursor, permit.clone()) {
+    if let Some(page) = next_page(
+        &ctx.node.engine,
+        &ctx.node.memory,
+        id,
+        &cursor,
+        permit.clone(),
+    ) {
         (ctx.node.indexes.cursors).insert((ctx.db, id), cursor);
         return Ok(Some(page));
     }
     let is_resp3 = ctx.reply.format() != ReplyFormat::Resp2;
     write_answer(
-        &read(ctx.node, ctx.net, (ctx.db, id), cursor, is_resp3),
+        &read(
+            &mut ctx.node.indexes,
+            ctx.net,
+            (ctx.db, id),
+            cursor,
+            is_resp3,
+        ),
         &mut ctx.reply,
     );
     Ok(None)
 }
 
 /// Removes the cursors that were idle for too long, and those whose first page has failed.
-pub(super) fn expire(node: &mut Node, net: &mut Net<'_, Node>) {
-    let (cursors, now) = (&mut node.indexes.cursors, net.now());
+pub(super) fn expire(indexes: &mut Indexes, net: &mut Net<'_, Node>) {
+    let (cursors, now) = (&mut indexes.cursors, net.now());
     let has_ended = |_: &_, it: &mut OpenCursor| {
         let is_idle = (now - it.read_at) / 1_000_000 > it.rows.idle_ms;
         match &it.source {

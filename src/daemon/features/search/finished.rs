@@ -94,7 +94,7 @@ impl Finished {
         let (node, is_resp3) = (&mut *cx.app, ticket.format != ReplyFormat::Resp2);
         let answer = match self {
             Finished::Encoded(reply, keys) => {
-                usage::on_reply(node, ticket.db, &query, keys);
+                usage::on_reply(&mut node.engine, ticket.db, &query, keys);
                 return Ok(Next::Reply(reply));
             }
             Finished::LacksField => {
@@ -128,7 +128,7 @@ impl Finished {
             Finished::NeedsNode(outcome, keys) => {
                 // A cursor may read each document once.
                 if !matches!(outcome, Outcome::Cursor(_) | Outcome::Cursors(_)) {
-                    usage::on_reply(node, ticket.db, &query, keys);
+                    usage::on_reply(&mut node.engine, ticket.db, &query, keys);
                 }
                 let (request, source) = ((ticket.db, is_resp3, since), (&query.permit, definition));
                 cursors::conclude(node, &mut cx.net, request, source, outcome)?

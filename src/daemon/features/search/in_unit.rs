@@ -158,9 +158,9 @@ fn send(
 ) -> Result<u64> {
     let parties = node.engine.owners().shards().into();
     let definition_bytes = keys.commands.iter().map(OwnedArgs::bytes).sum::<usize>();
-    parts::check_length(node, definition_bytes + question.bytes(), parties)?;
+    parts::check_length(&node.memory, definition_bytes + question.bytes(), parties)?;
     let question = Question {
-        bytes_max: parts::answer_bytes_max(node, parties),
+        bytes_max: parts::answer_bytes_max(&node.memory, parties),
         ..question.clone()
     };
     let lenders = node.engine.owners().lenders(Claim {
@@ -175,7 +175,7 @@ fn send(
         };
         (lender, Part::Locked(keys, question.clone()))
     });
-    Ok(parts::send(node, net, db, all))
+    Ok(parts::send(&mut node.cluster, net, db, all))
 }
 
 /// Whether an attempt of the present request has begun to purge another index than this one.

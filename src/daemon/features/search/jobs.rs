@@ -14,11 +14,12 @@ use marline_indexes::search::request::Request;
 use super::searches::{Pending, Task};
 use crate::command::table;
 use crate::exec::tasks;
+use crate::features::search::searches::Searches;
 use crate::machine::usage;
-use crate::node::Node;
 use crate::node::clients::ticket::Requester;
 use crate::node::context::Context;
 use crate::node::tasks::Pool;
+use crate::node::{Memory, Node, Waiting};
 use crate::pulse;
 use crate::reactor::app::Cx;
 use crate::reactor::timer::Nanos;
@@ -36,14 +37,19 @@ const TRIAL_MEMORY_DIVISOR: usize = 4;
 const CHECKS_PER_CLOCK: u32 = 16;
 
 /// The memory of one query. Its reply takes as much again, in a buffer that doubles.
-pub(super) fn spare_bytes(node: &Node) -> usize {
-    (node.memory.account.spare_bytes() / (3 * THREADS)).max(1 << 20)
+pub(super) fn spare_bytes(memory: &Memory) -> usize {
+    (memory.account.spare_bytes() / (3 * THREADS)).max(1 << 20)
 }
 
 /// Whether a job of a request can start now. A long one needs a regular thread.
-pub(super) fn has_thread(node: &Node, pending: &Pending, is_long: bool) -> bool {
-    node.waiting.tasks.has_thread(Pool::Queries, is_long)
-        && !(pending.is_wide && node.searches.running.iter().any(|it| it.is_wide))
+pub(super) fn has_thread(
+    waiting: &Waiting,
+    searches: &Searches,
+    pending: &Pending,
+    is_long: bool,
+) -> bool {
+    waiting.tasks.has_thread(Pool::Queries, is_long)
+        && !(pending.is_wide && searches.running.iter().any(|it| it.is_wide))
 }
 
 /// See [`Pending::is_wide`].
@@ -84,7 +90,7 @@ pub(super) fn at_once<T>(
         net.keep_alive_during(|| pulse::tick(pulse::INTERVAL));
         net.clock() >= deadline
     };
-    blocking(|| work(&Allowance::new(spare_bytes(ctx.node), &is_over)))
+    blocking(|| work(&Allowance::new(spare_bytes(&ctx.node.memory), &is_over)))
 }
 
 /// Runs `work` on another thread. Its error is the reply; otherwise `then` continues the request.
@@ -97,11 +103,11 @@ pub(super) fn start<T: Send + 'static>(
     then: impl FnOnce(&mut Cx<'_, Node>, T) + 'static,
 ) {
     assert!(
-        is_next_trial(cx.app) || again.is_none(),
+        is_next_trial(&cx.app.waiting) || again.is_none(),
         "only a trial begins again"
     );
     let is_limited = again.is_some();
-    let bytes = spare_bytes(cx.app) / if is_limited { TRIAL_MEMORY_DIVISOR } else { 1 };
+    let bytes = spare_bytes(&cx.app.memory) / if is_limited { TRIAL_MEMORY_DIVISOR } else { 1 };
     // The simulator has no CPU time.
     let time = TRIAL_TIME * u32::from(buggify::size(Size::Job, usize::MAX) == usize::MAX);
     let requester = Requester::of_ticket(&pending.ticket);
@@ -114,7 +120,7 @@ pub(super) fn start<T: Send + 'static>(
         work(&Allowance::new(bytes, &is_stopped))
     };
     let end = move |cx: &mut Cx<'_, Node>, result| end(cx, pending, again, result, then);
-    tasks::spawn(cx.app, &mut cx.net, Pool::Queries, run, end);
+    tasks::spawn(&mut cx.app.waiting, &mut cx.net, Pool::Queries, run, end);
 }
 
 /// As [`start`], for work that takes less time than waking a thread. It runs now, and its result follows in a turn.
@@ -124,7 +130,7 @@ pub(super) fn run_short<T: 'static>(
     work: impl FnOnce(&Allowance<'_>) -> Result<T>,
     then: impl FnOnce(&mut Cx<'_, Node>, T) + 'static,
 ) {
-    let result = work(&Allowance::new(spare_bytes(cx.app), &|| false));
+    let result = work(&Allowance::new(spare_bytes(&cx.app.memory), &|| false));
     cx.app.searches.running.push(pending);
     let end = move |cx: &mut Cx<'_, Node>| end(cx, pending, None, result, then);
     cx.net.call_later(Duration::ZERO, end);
@@ -154,8 +160,8 @@ fn end<T>(
 }
 
 /// Whether the next job is a trial.
-pub(super) fn is_next_trial(node: &Node) -> bool {
-    node.waiting.tasks.is_next_trial(Pool::Queries)
+pub(super) fn is_next_trial(waiting: &Waiting) -> bool {
+    waiting.tasks.is_next_trial(Pool::Queries)
 }
 
 /// Answers a request with an error.

@@ -58,7 +58,7 @@ pub(super) fn limit(node: &mut Node, net: &mut Net<'_, Node>) {
         log::warn!("ending cursors: {reason}");
     }
     for key in own {
-        cursors::end(node, net, key);
+        cursors::end(&mut node.indexes, net, key);
     }
     for key in kept {
         let views = node.searches.views.remove(&key);

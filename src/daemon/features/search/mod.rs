@@ -159,12 +159,12 @@ fn prepare(
     spec: &CommandSpec,
     args: Args<'_>,
 ) -> Result<(Query, u64)> {
-    let definition = views::definition(ctx.node, MAIN, (ctx.db, args.at(1)))?;
+    let definition = views::definition(&mut ctx.node.engine, MAIN, (ctx.db, args.at(1)))?;
     access::check(ctx.node, ctx.net, (ctx.conn, &permit), &definition)?;
     let request = (args, ctx.reply.format() != ReplyFormat::Resp2);
     jobs::with_request(&definition, request, &Manner::Eager, |it| {
         let mut surroundings = Surroundings {
-            notes_keys: usage::is_recorded(ctx.node),
+            notes_keys: usage::is_recorded(&ctx.node.config),
             ..Surroundings::default()
         };
         for name in it.dictionaries() {

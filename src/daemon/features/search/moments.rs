@@ -49,7 +49,7 @@ const CLOSING_DELAY: Duration = Duration::from_millis(5);
 
 /// A moment whose views are opened after this call.
 pub(super) fn join(cx: &mut Cx<'_, Node>, subject: Subject) -> Result<Rc<RefCell<Moment>>> {
-    let definition = views::definition(cx.app, MAIN, (subject.db, &subject.name))?;
+    let definition = views::definition(&mut cx.app.engine, MAIN, (subject.db, &subject.name))?;
     let all = &mut cx.app.searches.moments;
     let fits = |it: &Moment| matches!(it.stage, Stage::Queued) && it.subject == subject;
     if let Some(queued) = all.iter().find(|it| fits(&it.borrow())) {
@@ -144,8 +144,11 @@ fn next_stage(cx: &mut Cx<'_, Node>, moment: &mut Moment) -> Result<Option<Stage
         }
         Stage::Checking if is_same_term && !moment.is_disturbed => {
             let lacking = Vec::from_iter(shards_with(moment, Found::Undefined));
-            let definition =
-                views::definition(node, MAIN, (moment.subject.db, &moment.subject.name))?;
+            let definition = views::definition(
+                &mut node.engine,
+                MAIN,
+                (moment.subject.db, &moment.subject.name),
+            )?;
             match () {
                 () if !Arc::ptr_eq(&definition, &moment.definition) => begin(cx, moment)?,
                 () if !admit::has_lease(node, &cx.net, MAIN) => None,
@@ -176,7 +179,11 @@ fn begin(cx: &mut Cx<'_, Node>, moment: &mut Moment) -> Result<Option<Stage>> {
     let was_disturbed = std::mem::take(&mut moment.is_disturbed);
     cx.app.searches.counts.repeated += u64::from(was_disturbed);
     (moment.term, moment.failures) = (term, moment.failures + u32::from(was_disturbed));
-    moment.definition = views::definition(cx.app, MAIN, (moment.subject.db, &moment.subject.name))?;
+    moment.definition = views::definition(
+        &mut cx.app.engine,
+        MAIN,
+        (moment.subject.db, &moment.subject.name),
+    )?;
     let outbox = cx.app.engine.keyspace.ledger(MAIN).latest().outbox().iter();
     let returns = outbox.filter(|it| !it.1.changes.is_empty()).map(|it| *it.0);
     Ok(Some(Stage::Returning(returns.collect())))
@@ -215,8 +222,8 @@ fn request_views(cx: &mut Cx<'_, Node>, moment: &mut Moment) -> Stage {
         .shard(MAIN)
         .store()
         .catalog(moment.subject.db);
-    let state = (vacancies::latest_layout(node), catalog);
-    moment.shards = vacancies::shards_of(node, state, &moment.definition);
+    let state = (vacancies::latest_layout(&node.engine), catalog);
+    moment.shards = vacancies::shards_of(&node.engine, &node.cluster, state, &moment.definition);
     // One request goes to each leader.
     let mut groups = BTreeMap::<_, Vec<u16>>::new();
     for &shard in &moment.shards {
@@ -247,7 +254,7 @@ fn request(cx: &mut Cx<'_, Node>, moment: &Moment, groups: Vec<Vec<u16>>) -> Sta
         (shard, Part::Open(opening))
     });
     Stage::Opening(
-        parts::send(cx.app, &mut cx.net, moment.subject.db, all),
+        parts::send(&mut cx.app.cluster, &mut cx.net, moment.subject.db, all),
         asked,
     )
 }
@@ -322,7 +329,7 @@ fn send_closings(cx: &mut Cx<'_, Node>) {
         return;
     }
     for (db, all) in closings {
-        let token = parts::send(cx.app, &mut cx.net, db, all.into_iter());
+        let token = parts::send(&mut cx.app.cluster, &mut cx.net, db, all.into_iter());
         cx.app.cluster.end_poll(token);
     }
 }

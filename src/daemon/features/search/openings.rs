@@ -37,7 +37,7 @@ fn examine(
 ) -> (BTreeMap<u16, Found>, Option<Arc<Definition>>) {
     let (mut all, mut used) = (BTreeMap::new(), None);
     for shard in shards {
-        let definition = views::definition(cx.app, shard, (db, &opening.name)).ok();
+        let definition = views::definition(&mut cx.app.engine, shard, (db, &opening.name)).ok();
         let Some(definition) = definition.filter(|it| it.fingerprint() == opening.fingerprint)
         else {
             all.insert(shard, Found::Undefined);

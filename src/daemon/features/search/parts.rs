@@ -22,9 +22,9 @@ use crate::features::loans::poll;
 use crate::node::clients::ticket::Requester;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::gathering::Topic;
-use crate::node::peers::merge;
 use crate::node::peers::messages::Message;
-use crate::node::{Node, tasks as state};
+use crate::node::peers::{Cluster, merge};
+use crate::node::{Memory, Node, tasks as state};
 use crate::reactor::app::Cx;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
@@ -41,24 +41,24 @@ pub(super) const TOO_LONG: &str =
 
 /// Sends parts to their shards. Returns the token of the poll.
 pub(super) fn send(
-    node: &mut Node,
+    cluster: &mut Cluster,
     net: &mut Net<'_, Node>,
     db: u8,
     parts: impl Iterator<Item = (u16, Part)>,
 ) -> u64 {
     let questions = parts.map(|(shard, it)| (shard, Message::Query(&it.encode()).encode()));
     let questions = questions.collect();
-    poll::begin(node, net, (Topic::Search, db), questions)
+    poll::begin(cluster, net, (Topic::Search, db), questions)
 }
 
 /// The longest answer that this node takes from each of so many parties.
-pub(super) fn answer_bytes_max(node: &Node, parties: usize) -> u64 {
-    (jobs::spare_bytes(node) / parties.max(1)).clamp(ANSWER_BYTES.start, ANSWER_BYTES.end) as u64
+pub(super) fn answer_bytes_max(memory: &Memory, parties: usize) -> u64 {
+    (jobs::spare_bytes(memory) / parties.max(1)).clamp(ANSWER_BYTES.start, ANSWER_BYTES.end) as u64
 }
 
 /// Checks that this node can send a question of so many bytes to so many parties.
-pub(super) fn check_length(node: &Node, bytes: usize, parties: usize) -> Result<()> {
-    match bytes * parties <= jobs::spare_bytes(node).min(ANSWER_BYTES.end) {
+pub(super) fn check_length(memory: &Memory, bytes: usize, parties: usize) -> Result<()> {
+    match bytes * parties <= jobs::spare_bytes(memory).min(ANSWER_BYTES.end) {
         true => Ok(()),
         false => Err(Error(
             "OOM the query is too long to be sent to all shards".into(),
@@ -90,7 +90,11 @@ fn on_arrival(ctx: &mut Context<'_, '_, '_>, part: &mut Part) {
             }
         }
         Part::Close(_, keys) => {
-            usage::touch(ctx.node, ctx.db, keys.0.as_deref().unwrap_or_default());
+            usage::touch(
+                &mut ctx.node.engine,
+                ctx.db,
+                keys.0.as_deref().unwrap_or_default(),
+            );
         }
         _ => {}
     }
@@ -190,8 +194,8 @@ fn answer_of(
 
 /// Answers a question about a view on another thread.
 pub(super) fn start(cx: &mut Cx<'_, Node>, pending: Pending, kept: Arc<Kept>, question: Question) {
-    let again =
-        jobs::is_next_trial(cx.app).then(|| Task::Answer(Arc::clone(&kept), question.clone()));
+    let again = jobs::is_next_trial(&cx.app.waiting)
+        .then(|| Task::Answer(Arc::clone(&kept), question.clone()));
     let work = move |allowance: &Allowance<'_>| {
         let bytes = answer_of(&kept.definition, kept.views.clone(), &question, allowance)?;
         Ok(encoded(ReplyFormat::Resp2, |it| it.bulk(&bytes)))

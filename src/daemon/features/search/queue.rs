@@ -17,10 +17,11 @@ use super::{
     access, cursors, jobs, moments, openings, parts, room, surveys, upkeep, vacancies, views,
 };
 use crate::command::ranges::MAIN;
-use crate::node::Node;
 use crate::node::clients::answer;
 use crate::node::clients::ticket::{Origin, Requester};
+use crate::node::peers::Cluster;
 use crate::node::waits::Reason;
+use crate::node::{Engine, Node};
 use crate::reactor::app::Cx;
 use crate::reactor::timer::Nanos;
 use crate::wire::reply::ReplyFormat;
@@ -68,7 +69,13 @@ fn abandon(node: &mut Node, Pending { ticket, .. }: &Pending) -> bool {
     let is_deposed =
         !is_gone && ticket.origin == Origin::Peer && !node.engine.keyspace.is_leader(ticket.shard);
     if is_deposed {
-        answer::reject_forwarded(node, ticket.conn, ticket.shard, ticket.number);
+        answer::reject_forwarded(
+            &node.engine,
+            &mut node.cluster,
+            ticket.conn,
+            ticket.shard,
+            ticket.number,
+        );
     }
     if is_gone || is_deposed {
         let requester = Requester::of_ticket(ticket);
@@ -149,13 +156,22 @@ fn advance_task(
         Task::Open(opening, mut builds) => (!openings::open(cx, pending, &opening, &mut builds)?)
             .then_some(Task::Open(opening, builds)),
         _ if room::awaits_replies(cx, pending.since) => Some(task),
-        Task::Query(query) if is_across_shards(cx.app, pending.ticket.db, &query) => {
+        Task::Query(query)
+            if is_across_shards(
+                &mut cx.app.engine,
+                &cx.app.cluster,
+                pending.ticket.db,
+                &query,
+            ) =>
+        {
             if !cx.app.engine.keyspace.is_leader(MAIN) {
                 return Err(Error(views::MOVED.into()));
             }
             rounds::advance(cx, pending, query, polls)?.map(Task::Query)
         }
-        _ if !jobs::has_thread(cx.app, &pending, pending.is_long) => Some(task),
+        _ if !jobs::has_thread(&cx.app.waiting, &cx.app.searches, &pending, pending.is_long) => {
+            Some(task)
+        }
         Task::Query(query) => start(cx, pending, query)?.map(Task::Query),
         Task::Answer(kept, question) => {
             parts::start(cx, pending, kept, question);
@@ -165,11 +181,12 @@ fn advance_task(
 }
 
 /// Whether a query needs the views of other shards.
-fn is_across_shards(node: &mut Node, db: u8, query: &Query) -> bool {
-    let has_lenders = node.cluster.is_some() && node.engine.owners().shards() > 1;
+fn is_across_shards(engine: &mut Engine, cluster: &Cluster, db: u8, query: &Query) -> bool {
+    let has_lenders = cluster.is_some() && engine.owners().shards() > 1;
     has_lenders
         && query.views.is_none()
-        && (query.moment.is_some() || !vacancies::is_within_main(node, db, query.args.args().at(1)))
+        && (query.moment.is_some()
+            || !vacancies::is_within_main(engine, cluster, db, query.args.args().at(1)))
 }
 
 /// Starts a query on a node that has all documents. Returns it if it has to wait.
@@ -177,7 +194,7 @@ fn start(cx: &mut Cx<'_, Node>, pending: Pending, mut query: Query) -> Result<Op
     let (ticket, name) = (pending.ticket, query.args.args().at(1));
     let definition = match query.cursor {
         Some(id) => cursors::definition(cx.app, (ticket.db, id))?,
-        None => views::definition(cx.app, MAIN, (ticket.db, name))?,
+        None => views::definition(&mut cx.app.engine, MAIN, (ticket.db, name))?,
     };
     access::check(cx.app, &cx.net, (ticket.conn, &query.permit), &definition)?;
     let shards = match cx.app.cluster.peers() {
@@ -193,7 +210,7 @@ fn start(cx: &mut Cx<'_, Node>, pending: Pending, mut query: Query) -> Result<Op
     let Some(mut views) = views else {
         return Ok(Some(query));
     };
-    let is_trial = jobs::is_next_trial(cx.app);
+    let is_trial = jobs::is_next_trial(&cx.app.waiting);
     let again = is_trial.then(|| Task::Query(query.clone()));
     let (args, manner, used) = (
         query.args.clone(),

@@ -4,9 +4,9 @@ use marline_indexes::search::error::{NO_MEMORY, Result};
 use marline_indexes::search::memory::Room;
 
 use crate::features::eviction;
-use crate::node::Node;
 use crate::node::clients::client_memory::UNREAD_BYTES_MIN;
 use crate::node::shortage::WAIT_NANOS_MAX;
+use crate::node::{Config, Node};
 use crate::reactor::app::Cx;
 use crate::reactor::timer::Nanos;
 
@@ -19,8 +19,8 @@ const CURSORS_DIVISOR: usize = 8;
 /// A lower `maxmemory` counts as this one.
 const MAXMEMORY_BYTES_MIN: usize = 16 << 20;
 
-fn maxmemory(node: &Node) -> usize {
-    match node.config.options.memory.bytes_max {
+fn maxmemory(config: &Config) -> usize {
+    match config.options.memory.bytes_max {
         0 => usize::MAX,
         bytes => bytes.max(MAXMEMORY_BYTES_MIN),
     }
@@ -32,7 +32,8 @@ pub(super) fn for_jobs(node: &Node) -> Room {
     let [builds, merges, _] = node.indexes.job_bytes;
     Room {
         spare: account.spare_bytes(),
-        job_max: (account.bytes_max() / JOB_DIVISOR).min(maxmemory(node) / MAXMEMORY_DIVISOR),
+        job_max: (account.bytes_max() / JOB_DIVISOR)
+            .min(maxmemory(&node.config) / MAXMEMORY_DIVISOR),
         taken: [builds, merges],
     }
 }
@@ -46,7 +47,7 @@ pub(super) fn for_cursor(node: &Node) -> usize {
 pub(super) fn left_for_cursors(node: &Node) -> usize {
     let account = &node.memory.account;
     let of_clients = Some(node.config.options.client_memory_max).filter(|&it| it > 0);
-    let most = (account.bytes_max().min(maxmemory(node)) / CURSORS_DIVISOR)
+    let most = (account.bytes_max().min(maxmemory(&node.config)) / CURSORS_DIVISOR)
         .min(of_clients.unwrap_or(usize::MAX));
     most.saturating_sub(node.indexes.cursor_bytes())
 }
@@ -70,7 +71,7 @@ pub(super) fn may_scan(node: &Node) -> bool {
     let memory = &node.memory;
     memory.account.room() + memory.account.spare() > 0
         && !(memory.is_exhausted
-            && eviction::excess_of_keys(node) > maxmemory(node) / MAXMEMORY_DIVISOR)
+            && eviction::excess_of_keys(node) > maxmemory(&node.config) / MAXMEMORY_DIVISOR)
 }
 
 /// Checks that a query would not wait for an index in vain.

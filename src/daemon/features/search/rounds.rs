@@ -73,7 +73,7 @@ fn can_combine(node: &Node, pending: &Pending, query: &Query, token: u64) -> boo
     node.cluster.poll(token).is_some_and(|poll| {
         let answers = poll.replies.iter().chain(query.rounds.iter().flatten());
         let is_long = answers.map(Vec::len).sum::<usize>() > SHORT_ANSWERS_BYTES_MAX;
-        poll.is_complete() && jobs::has_thread(node, pending, is_long)
+        poll.is_complete() && jobs::has_thread(&node.waiting, &node.searches, pending, is_long)
     })
 }
 
@@ -139,19 +139,24 @@ fn ask(cx: &mut Cx<'_, Node>, pending: &Pending, query: &mut Query, text: Vec<u8
             .saturating_sub(cx.net.now())
             .div_ceil(1_000_000),
         bytes_max: match query.answers {
-            AnswerLength::Any => parts::answer_bytes_max(cx.app, moment.views.len()),
+            AnswerLength::Any => parts::answer_bytes_max(&cx.app.memory, moment.views.len()),
             AnswerLength::Small => {
-                parts::answer_bytes_max(cx.app, moment.views.len()) / SMALL_DIVISOR as u64
+                parts::answer_bytes_max(&cx.app.memory, moment.views.len()) / SMALL_DIVISOR as u64
             }
         },
         manner: Trailing(Some(query.manner.clone()).filter(|it| !matches!(it, Manner::Eager))),
     };
-    parts::check_length(cx.app, question.bytes(), moment.views.len())?;
+    parts::check_length(&cx.app.memory, question.bytes(), moment.views.len())?;
     let all = moment
         .views
         .iter()
         .map(|(&shard, &id)| (shard, Part::Ask(id, question.clone())));
-    query.poll = Some(parts::send(cx.app, &mut cx.net, pending.ticket.db, all));
+    query.poll = Some(parts::send(
+        &mut cx.app.cluster,
+        &mut cx.net,
+        pending.ticket.db,
+        all,
+    ));
     Ok(())
 }
 
@@ -207,7 +212,7 @@ fn combine(cx: &mut Cx<'_, Node>, pending: Pending, mut query: Query) {
         match combined {
             Combined::Done(finished) => return finished.deliver(cx, pending, query, &used),
             Combined::Lost if let Some(id) = query.cursor => {
-                let error = cursors::end(cx.app, &mut cx.net, (pending.ticket.db, id));
+                let error = cursors::end(&mut cx.app.indexes, &mut cx.net, (pending.ticket.db, id));
                 if pending.ticket.command == CommandId::FtCursor {
                     return jobs::fail(cx, &pending, &error);
                 }

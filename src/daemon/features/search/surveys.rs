@@ -17,8 +17,11 @@ pub(super) fn plan(cx: &mut Cx<'_, Node>) {
     let layout = node
         .loans
         .term()
-        .and_then(|_| vacancies::latest_layout(node));
-    let basis = node.loans.term().zip(vacancies::epoch(node, layout));
+        .and_then(|_| vacancies::latest_layout(&node.engine));
+    let basis = node
+        .loans
+        .term()
+        .zip(vacancies::epoch(&node.cluster, layout));
     if node.searches.surveys.basis == basis {
         return;
     }

@@ -48,7 +48,7 @@ pub(super) fn is_worth_waiting(node: &mut Node, index: &IndexName, builds: &mut 
 
 /// Whether a replica on this node is still building an index, and will complete it.
 pub(super) fn is_unready(node: &mut Node, index: &IndexName) -> bool {
-    let spare_bytes = jobs::spare_bytes(node);
+    let spare_bytes = jobs::spare_bytes(&node.memory);
     (0..node.engine.keyspace.count()).any(|shard| match find(node, shard, index) {
         None => false,
         Some(Found::Unscanned) => true,

@@ -29,11 +29,11 @@ pub(super) fn advance(cx: &mut Cx<'_, Node>) {
     }
     if is_thorough {
         cx.app.indexes.tidy_at = now + TIDY_NANOS;
-        cursors::expire(cx.app, &mut cx.net);
+        cursors::expire(&mut cx.app.indexes, &mut cx.net);
         parts::expire(cx);
         surveys::plan(cx);
         kept_views::limit(cx.app, &mut cx.net);
-        documents::expire(cx.app, &mut cx.net);
+        documents::expire(&mut cx.app.waiting, &mut cx.net);
     }
     let mut upkeep = Upkeep::of_turn(room::for_jobs(cx.app), room::may_scan(cx.app));
     upkeep.is_thorough = is_thorough;

@@ -4,21 +4,21 @@ use super::searches::Query;
 use crate::command::codec::Key;
 use crate::command::op::{Action, Op};
 use crate::config::memory::EvictionOrder;
-use crate::node::Node;
+use crate::node::{Config, Engine};
 use crate::wire::reply::Reply;
 
 /// The keys that the queries of one moment pass on.
 const KEYS_MAX: usize = 10_000;
 
 /// Whether the policy depends on reads.
-pub(super) fn is_recorded(node: &Node) -> bool {
-    let order = node.config.options.memory.eviction.map(|it| it.order);
+pub(super) fn is_recorded(config: &Config) -> bool {
+    let order = config.options.memory.eviction.map(|it| it.order);
     matches!(order, Some(EvictionOrder::Lru | EvictionOrder::Lfu))
 }
 
 /// Counts a use of those keys whose shard this node leads.
-pub(super) fn touch(node: &mut Node, db: u8, keys: &[Key]) {
-    let (at_ms, keyspace) = (node.engine.at_ms(), &mut node.engine.keyspace);
+pub(super) fn touch(engine: &mut Engine, db: u8, keys: &[Key]) {
+    let (at_ms, keyspace) = (engine.at_ms(), &mut engine.keyspace);
     for key in keys {
         let (shard, action) = (keyspace.shard_of(key), Action::Touch);
         // A touch would remove an expired key, also one that is locked.
@@ -36,12 +36,12 @@ pub(super) fn touch(node: &mut Node, db: u8, keys: &[Key]) {
 }
 
 /// A query has its reply. The leaders of other shards get its keys when the moment is closed.
-pub(super) fn on_reply(node: &mut Node, db: u8, query: &Query, keys: Vec<Key>) {
+pub(super) fn on_reply(engine: &mut Engine, db: u8, query: &Query, keys: Vec<Key>) {
     match &query.moment {
         Some(moment) => {
             let all = &mut moment.borrow_mut().returned;
             all.extend(keys.into_iter().take(KEYS_MAX - all.len()));
         }
-        None => touch(node, db, &keys),
+        None => touch(engine, db, &keys),
     }
 }

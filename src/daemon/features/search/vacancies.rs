@@ -17,7 +17,8 @@ use crate::command::op::{Action, Op};
 use crate::command::ranges::MAIN;
 use crate::command::spec::{CommandSpec, Group};
 use crate::config::DATABASES;
-use crate::node::Node;
+use crate::node::peers::Cluster;
+use crate::node::{Engine, Node};
 use crate::slot;
 use crate::store::indexing::occupancy::is_local;
 
@@ -33,43 +34,42 @@ fn is_settled(layout: &Layout) -> bool {
 }
 
 /// The epoch of the vacancies that hold with a layout of `main`. A move or a recovery begins another one.
-pub(super) fn epoch(node: &Node, layout: Option<&Layout>) -> Option<(u64, u64)> {
+pub(super) fn epoch(cluster: &Cluster, layout: Option<&Layout>) -> Option<(u64, u64)> {
     let layout = layout.filter(|it| is_settled(it))?;
-    Some((node.cluster.peers()?.cluster_id()?, layout.boundary.version))
+    Some((cluster.peers()?.cluster_id()?, layout.boundary.version))
 }
 
 /// The latest layout of `main`.
-pub(super) fn latest_layout(node: &Node) -> Option<&Layout> {
-    let layout = node.engine.keyspace.ledger(MAIN).latest().layout();
+pub(super) fn latest_layout(engine: &Engine) -> Option<&Layout> {
+    let layout = engine.keyspace.ledger(MAIN).latest().layout();
     layout.map(|it| &**it)
 }
 
 /// The shards that may have documents of an index in one state of `main`, once its returns have arrived.
 pub(super) fn shards_of(
-    node: &Node,
+    engine: &Engine,
+    cluster: &Cluster,
     (layout, catalog): (Option<&Layout>, &Catalog),
     definition: &Definition,
 ) -> BTreeSet<u16> {
-    let owner =
-        |key: &[u8]| layout.map_or_else(|| node.engine.owners().of_key(key), |it| it.owner(key));
+    let owner = |key: &[u8]| layout.map_or_else(|| engine.owners().of_key(key), |it| it.owner(key));
     let has_tags = (definition.prefixes.iter()).all(|it| slot::of_prefix(it).is_some());
     if has_tags && layout.is_none_or(is_settled) {
         return definition.prefixes.iter().map(|it| owner(it)).collect();
     }
-    let vacancy = epoch(node, layout).and_then(|it| catalog.vacancy(&definition.name, it));
+    let vacancy = epoch(cluster, layout).and_then(|it| catalog.vacancy(&definition.name, it));
     let is_asked = |shard: &u16| vacancy.is_none_or(|it| !it.shards.contains(shard));
-    (0..node.engine.owners().shards())
-        .filter(is_asked)
-        .collect()
+    (0..engine.owners().shards()).filter(is_asked).collect()
 }
 
 /// Whether the committed state of `main` has all documents of an index.
-pub fn is_within_main(node: &mut Node, db: u8, name: &[u8]) -> bool {
-    let store = node.engine.keyspace.shard_mut(MAIN).store_mut();
+pub fn is_within_main(engine: &mut Engine, cluster: &Cluster, db: u8, name: &[u8]) -> bool {
+    let store = engine.keyspace.shard_mut(MAIN).store_mut();
     let catalog = store.committed_catalog(db).clone();
-    let layout = node.engine.keyspace.ledger(MAIN).committed().layout();
+    let layout = engine.keyspace.ledger(MAIN).committed().layout();
     let state = (layout.map(|it| &**it), &catalog);
-    (catalog.find(name)).is_ok_and(|it| shards_of(node, state, it).into_iter().eq([MAIN]))
+    (catalog.find(name))
+        .is_ok_and(|it| shards_of(engine, cluster, state, it).into_iter().eq([MAIN]))
 }
 
 fn log(node: &mut Node, db: u8, name: &[u8], vacancy: &Vacancy) {
@@ -86,8 +86,8 @@ pub(super) fn add(
     definition: &Definition,
     shards: &BTreeSet<u16>,
 ) -> bool {
-    let layout = latest_layout(node);
-    let Some(epoch) = epoch(node, layout).filter(|_| is_local(layout, definition)) else {
+    let layout = latest_layout(&node.engine);
+    let Some(epoch) = epoch(&node.cluster, layout).filter(|_| is_local(layout, definition)) else {
         return false;
     };
     let catalog = node.engine.keyspace.shard(MAIN).store().catalog(db);

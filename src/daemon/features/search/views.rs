@@ -11,7 +11,7 @@ use marline_indexes::search::request::Views;
 
 use super::searches::{Builds, Readiness};
 use super::{jobs, room};
-use crate::node::Node;
+use crate::node::{Engine, Node};
 use crate::store::indexing::upkeep::LAGGING;
 
 /// The changes that a query indexes itself, instead of waiting for a build.
@@ -21,11 +21,11 @@ pub(super) const MOVED: &str = "TRYAGAIN the replica was replaced or moved while
 
 /// The committed definition of an index or an alias in a shard.
 pub(super) fn definition(
-    node: &mut Node,
+    engine: &mut Engine,
     shard: u16,
     (db, name): (u8, &[u8]),
 ) -> Result<Arc<Definition>> {
-    let shard = node.engine.keyspace.shard_mut(shard);
+    let shard = engine.keyspace.shard_mut(shard);
     if shard.is_absent() || shard.is_loading() {
         return Err(Error(MOVED.into()));
     }
@@ -46,7 +46,7 @@ pub(super) fn open(
     };
     // A write whose outcome its client does not know must not arrive after the query.
     let mut is_ready = node.waiting.fences.batches_left == 0;
-    let (spare_bytes, mut backlog_bytes) = (jobs::spare_bytes(node), 0);
+    let (spare_bytes, mut backlog_bytes) = (jobs::spare_bytes(&node.memory), 0);
     let may_be_partial = readiness == Readiness::Partial;
     for shard in shards {
         if !may_be_partial {

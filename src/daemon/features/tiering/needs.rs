@@ -7,8 +7,8 @@ use crate::command::stream_id::{ReadFrom, StreamId};
 use crate::engine::interpreter::collections::pop_action;
 use crate::engine::interpreter::streams::action_of;
 use crate::engine::keyspace::DbKey;
-use crate::node::Node;
 use crate::node::clients::blocked::{Interest, Waiter};
+use crate::node::{Engine, Node, Waiting};
 use crate::store::cold::needs::Need;
 use crate::wire::request::Args;
 
@@ -120,11 +120,16 @@ pub fn of_operations<'a>(many: &Many<'a>, add: &mut dyn FnMut(&'a [u8], Need<'_>
 }
 
 /// The lists of the same shard to which the first `count` clients that wait for a list will move its elements.
-pub(super) fn destinations(node: &Node, key: &DbKey, count: usize) -> Vec<Box<[u8]>> {
-    let (queues, keyspace) = (&node.waiting.blocked.queues, &node.engine.keyspace);
+pub(super) fn destinations(
+    engine: &Engine,
+    waiting: &Waiting,
+    key: &DbKey,
+    count: usize,
+) -> Vec<Box<[u8]>> {
+    let (queues, keyspace) = (&waiting.blocked.queues, &engine.keyspace);
     let next = |after: u64| queues.next(key, &Interest::List, after);
     let waiters = std::iter::successors(next(0), |&(number, _)| next(number));
-    let destination = |(_, waiter): (u64, &Waiter)| match waiter.command(node.engine.time())? {
+    let destination = |(_, waiter): (u64, &Waiter)| match waiter.command(engine.time())? {
         Command::Many(Many::MoveElement { to, .. }) => {
             (keyspace.shard_of(to) == keyspace.shard_of(&key.1)).then(|| to.into())
         }

@@ -17,12 +17,13 @@ use crate::command::{parse, resolve};
 use crate::engine::keyspace::View;
 use crate::exec::account;
 use crate::exec::missing::{Missing, UNDONE};
-use crate::node::Node;
+use crate::features::tiering::Tiering;
 use crate::node::clients::message::Message;
 use crate::node::clients::ticket::Requester;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::messages::Attempt;
 use crate::node::waits::{Reason, Waits};
+use crate::node::{Engine, Node, Waiting};
 use crate::order::outcome::Outcome;
 use crate::reactor::net::Net;
 use crate::store::cold::cache::Presence;
@@ -62,7 +63,9 @@ pub(crate) fn require<'a>(
     needs::for_each(ctx.node, parsed, &mut |node, key, need| {
         (node.engine.keyspace).survey((db, key), need, view, at_ms, &mut survey);
         if may_wake {
-            for to in needs::destinations(node, &(db, key.into()), args.len()) {
+            for to in
+                needs::destinations(&node.engine, &node.waiting, &(db, key.into()), args.len())
+            {
                 (node.engine.keyspace).survey((db, &to), Need::Value, view, at_ms, &mut survey);
             }
         }
@@ -98,7 +101,7 @@ fn obtain(ctx: &mut Context<'_, '_, '_>, parsed: Parsed<'_, '_>, survey: Survey)
     } else {
         None
     };
-    request_ahead(ctx.node, &survey.ahead);
+    request_ahead(&mut ctx.node.engine, &survey.ahead);
     flow
 }
 
@@ -125,12 +128,12 @@ fn read_blocking(ctx: &mut Context<'_, '_, '_>, parsed: Parsed<'_, '_>) -> Optio
 }
 
 /// Begins to read values that later commands may need. Returns false if enough are being read.
-pub(crate) fn request_ahead(node: &mut Node, values: &[ColdValue]) -> bool {
+pub(crate) fn request_ahead(engine: &mut Engine, values: &[ColdValue]) -> bool {
     values.iter().all(|value| {
         // They stay in the cache only until it has been filled once.
-        let has_room = node.engine.may_prefetch(2 * value.bytes());
+        let has_room = engine.may_prefetch(2 * value.bytes());
         if has_room {
-            node.engine.cold_reads.request(value);
+            engine.cold_reads.request(value);
         }
         has_room
     })
@@ -208,19 +211,19 @@ pub fn is_due(waits: &mut Waits, requester: Requester) -> bool {
 }
 
 /// After reads have ended: wakes the requests that have their values, or can request them now.
-pub(crate) fn wake(node: &mut Node, net: &mut Net<'_, Node>) {
-    node.tiering.are_forwarded_due = true;
-    let queues = &mut node.waiting.requests.queues;
+pub(crate) fn wake(waiting: &mut Waiting, tiering: &mut Tiering, net: &mut Net<'_, Node>) {
+    tiering.are_forwarded_due = true;
+    let queues = &mut waiting.requests.queues;
     let mut queue = queues.remove(&Reason::Disk).unwrap_or_default();
     queue.sessions.retain(|&conn| {
-        let is_due = is_due(&mut node.waiting.requests, Requester::of_session(conn));
+        let is_due = is_due(&mut waiting.requests, Requester::of_session(conn));
         if is_due {
             net.post(conn, Message::Resume);
         }
         !is_due
     });
     if !queue.sessions.is_empty() {
-        node.waiting.requests.queues.insert(Reason::Disk, queue);
+        waiting.requests.queues.insert(Reason::Disk, queue);
     }
 }
 
@@ -249,7 +252,7 @@ pub fn prefetch(node: &mut Node, db: u8, args: Args<'_>) -> bool {
             }
         },
     );
-    request_ahead(node, &survey.values)
+    request_ahead(&mut node.engine, &survey.values)
 }
 
 /// Follows a request of a session that waits: prefetches for the requests in the `input` after it.

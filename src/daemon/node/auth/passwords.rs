@@ -21,8 +21,8 @@ use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 
-use crate::node::Node;
 use crate::node::context::{Context, Flow};
+use crate::node::{Node, Waiting};
 
 /// Hashes that one command can need.
 const NEEDED_MAX: usize = 100;
@@ -82,7 +82,7 @@ fn run_next(node: &mut Node, net: &mut Net<'_, Node>) {
         // These clients have left, or get an error.
         let dropped = node.access.passwords.waiting.pop_front();
         for conn in dropped.into_iter().flat_map(|dropped| dropped.conns) {
-            wake(node, net, conn);
+            wake(&mut node.waiting, net, conn);
         }
     }
     let Some((settings, password)) = node.access.passwords.begin() else {
@@ -91,15 +91,15 @@ fn run_next(node: &mut Node, net: &mut Net<'_, Node>) {
     let compute = move || password::hash(&settings, &password);
     net.defer_computation(compute, |cx, hash| {
         for conn in cx.app.access.passwords.end(hash) {
-            wake(cx.app, &mut cx.net, conn);
+            wake(&mut cx.app.waiting, &mut cx.net, conn);
         }
         run_next(cx.app, &mut cx.net);
     });
 }
 
-fn wake(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
+fn wake(waiting: &mut Waiting, net: &mut Net<'_, Node>, conn: ConnId) {
     let requester = Requester::of_session(conn);
-    (node.waiting.requests).wake(net, requester, Reason::Password);
+    (waiting.requests).wake(net, requester, Reason::Password);
 }
 
 /// The time in the unit of [`Failures`](crate::access::failures::Failures).

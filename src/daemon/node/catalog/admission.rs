@@ -12,10 +12,11 @@
 use crate::command::id::CommandId;
 use crate::command::resolve;
 use crate::command::spec::{CommandSpec, Keys, flag};
-use crate::node::Node;
+use crate::node::catalog::state::CatalogState;
 use crate::node::clients::client::Client;
 use crate::node::context::{Context, Flow};
 use crate::node::waits::Reason;
+use crate::node::{Node, Waiting};
 use crate::reactor::net::Net;
 use crate::wire::request::Args;
 
@@ -155,9 +156,9 @@ pub fn tick(node: &mut Node, net: &mut Net<'_, Node>) {
 }
 
 /// The node has a lease: retries the commands that wait.
-pub fn resume(node: &mut Node, net: &mut Net<'_, Node>) {
-    let validity = &mut node.catalog.validity;
+pub fn resume(waiting: &mut Waiting, catalog: &mut CatalogState, net: &mut Net<'_, Node>) {
+    let validity = &mut catalog.validity;
     validity.expired_ticks = 0;
     validity.waiting.clear();
-    node.waiting.requests.wake_all(net, Reason::Catalog);
+    waiting.requests.wake_all(net, Reason::Catalog);
 }

@@ -1,7 +1,9 @@
 //! Keeps the [lease](super::lease) of a member in step with its map, its disk and its clocks.
 
 use crate::node::Node;
+use crate::node::catalog::state::CatalogState;
 use crate::node::clients::ticket::Ticket;
+use crate::node::peers::Cluster;
 use crate::reactor::app::Cx;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
@@ -24,8 +26,8 @@ fn clocks(net: &Net<'_, Node>) -> Clocks {
 }
 
 /// Whether the node is a member of a cluster, and so needs a lease.
-pub fn is_in_use(node: &Node) -> bool {
-    node.catalog.member.is_some()
+pub fn is_in_use(catalog: &CatalogState) -> bool {
+    catalog.member.is_some()
 }
 
 /// The node has applied a map and its catalog.
@@ -62,16 +64,16 @@ pub fn on_map(cx: &mut Cx<'_, Node>) {
 }
 
 /// The map of this epoch is on disk, or the node has no disk.
-pub fn on_persisted(node: &mut Node, epoch: u64) {
-    if let Some(member) = &mut node.catalog.member {
+pub fn on_persisted(catalog: &mut CatalogState, epoch: u64) {
+    if let Some(member) = &mut catalog.member {
         member.lease.on_persisted(epoch);
         member.is_outdated = true;
     }
 }
 
 /// Whether the voters of a shard may be changed as the map of this node demands.
-pub fn allows_move(node: &Node, placement: &Placement) -> bool {
-    let member = node.catalog.member.as_ref();
+pub fn allows_move(catalog: &CatalogState, placement: &Placement) -> bool {
+    let member = catalog.member.as_ref();
     member.is_none_or(|member| member.lease.is_settled_by(placement))
 }
 
@@ -104,17 +106,17 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
 }
 
 /// A node that does not have this one in its map has granted a round.
-pub fn on_grant(node: &mut Node, from: Option<NodeId>, round: i64) {
-    if let (Some(member), Some(from)) = (&mut node.catalog.member, from) {
+pub fn on_grant(catalog: &mut CatalogState, from: Option<NodeId>, round: i64) {
+    if let (Some(member), Some(from)) = (&mut catalog.member, from) {
         member.lease.on_grant(from, round.cast_unsigned(), 0);
         member.is_outdated = true;
     }
 }
 
 /// Sends `reply` to a client when the map of this node is confirmed. Leases must be [in use](is_in_use).
-pub fn confirm(node: &mut Node, client: Ticket, reply: Vec<u8>) {
-    let map = node.cluster.peers().and_then(|peers| peers.map.as_ref());
-    let (member, map) = (node.catalog.member.as_mut().zip(map)).expect("leases are in use");
+pub fn confirm(catalog: &mut CatalogState, cluster: &Cluster, client: Ticket, reply: Vec<u8>) {
+    let map = cluster.peers().and_then(|peers| peers.map.as_ref());
+    let (member, map) = (catalog.member.as_mut().zip(map)).expect("leases are in use");
     member.is_outdated = true;
     member.unconfirmed.push(UnconfirmedChange {
         epoch: map.epoch,
@@ -141,7 +143,7 @@ pub fn update_validity(cx: &mut Cx<'_, Node>) {
     };
     if had_expired && clocks.now < validity.until {
         cx.app.catalog.has_been_current = true;
-        admission::resume(cx.app, &mut cx.net);
+        admission::resume(&mut cx.app.waiting, &mut cx.app.catalog, &mut cx.net);
         // Forwarded commands are retried at the end of a turn.
         cx.net.request_turn();
     }

@@ -6,6 +6,9 @@
 use crate::command::id::CommandId;
 use crate::command::session::RequestId;
 use crate::command::table;
+use crate::node::clients::client::Clients;
+use crate::node::peers::Cluster;
+use crate::node::stats::metrics::Metrics;
 use crate::order::outcome::{Failure, Outcome};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
@@ -25,7 +28,7 @@ use crate::node::peers::frames::Response;
 use crate::node::pubsub::barrier::Delayed;
 use crate::node::pubsub::invalidation;
 use crate::node::pubsub::tracking::Invalidation;
-use crate::node::{Node, Scratch};
+use crate::node::{Config, Engine, Listeners, Node, Scratch, Waiting};
 
 /// The reply if the outcome is unknown.
 pub const UNKNOWN: Failure<'_> = Failure::new(
@@ -38,15 +41,15 @@ const KILLED_UNSENT_BYTES_MAX: usize = 64 << 10;
 
 /// Whether a client is [disconnected](closing) if the outcome of its write is unknown. A program then looks for a
 /// working node; people and HTTP clients only get an error. A balancer must notice it, in order to fence the write.
-pub fn disconnects_if_unknown(node: &Node, conn: ConnId) -> bool {
+pub fn disconnects_if_unknown(clients: &Clients, config: &Config, conn: ConnId) -> bool {
     let is_program = |client: &Client| {
         let format = client.modes.format;
         matches!(format, ReplyFormat::Resp2 | ReplyFormat::Resp3)
             && client.pending.unconverted.is_none()
     };
-    node.clients.get(conn).is_some_and(|client| {
+    clients.get(conn).is_some_and(|client| {
         client.connection.guard.is_some()
-            || node.config.options.disconnects_if_unknown && is_program(client)
+            || config.options.disconnects_if_unknown && is_program(client)
     })
 }
 
@@ -72,21 +75,26 @@ pub fn note_doubt(node: &mut Node, conn: ConnId) {
 }
 
 /// Adds a response to a forwarded command to those of this turn.
-pub fn respond(node: &mut Node, link: ConnId, id: u64, response: Response<'_>) {
-    if let Some(peers) = node.cluster.peers_mut() {
+pub fn respond(cluster: &mut Cluster, link: ConnId, id: u64, response: Response<'_>) {
+    if let Some(peers) = cluster.peers_mut() {
         peers.forwarded.respond(link, id, response);
     }
 }
 
 /// Adds the reply to a forwarded command to the responses of this turn, with its outcome.
-pub fn respond_with(node: &mut Node, link: ConnId, id: u64, (outcome, reply): (Outcome, &[u8])) {
-    respond(node, link, id, Response::Ended(outcome, reply));
+pub fn respond_with(
+    cluster: &mut Cluster,
+    link: ConnId,
+    id: u64,
+    (outcome, reply): (Outcome, &[u8]),
+) {
+    respond(cluster, link, id, Response::Ended(outcome, reply));
 }
 
 /// Rejects a forwarded command because another node leads its shard.
-pub fn reject_forwarded(node: &mut Node, link: ConnId, shard: u16, id: u64) {
-    let leader = node.engine.keyspace.leader(shard).unwrap_or(0);
-    if let Some(peers) = node.cluster.peers_mut() {
+pub fn reject_forwarded(engine: &Engine, cluster: &mut Cluster, link: ConnId, shard: u16, id: u64) {
+    let leader = engine.keyspace.leader(shard).unwrap_or(0);
+    if let Some(peers) = cluster.peers_mut() {
         peers
             .forwarded
             .reject((link, shard), id, Response::NotLeader(leader));
@@ -94,8 +102,8 @@ pub fn reject_forwarded(node: &mut Node, link: ConnId, shard: u16, id: u64) {
 }
 
 /// Returns a numbered command to its node: the next leader knows whether it was executed.
-pub fn reject_undecided(node: &mut Node, link: ConnId, shard: u16, id: u64) {
-    if let Some(peers) = node.cluster.peers_mut() {
+pub fn reject_undecided(cluster: &mut Cluster, link: ConnId, shard: u16, id: u64) {
+    if let Some(peers) = cluster.peers_mut() {
         peers
             .forwarded
             .reject((link, shard), id, Response::Undecided);
@@ -117,12 +125,13 @@ pub fn answer(
         Origin::Client | Origin::Blocked => {
             let errors = (outcome != Outcome::Executed).then(|| {
                 note_failure(
-                    node,
+                    &node.clients,
+                    &mut node.waiting,
                     conn,
                     ticket.id,
                     (count == 1).then_some(ticket.command),
                 );
-                let marks = marks_of(node, conn);
+                let marks = marks_of(&node.clients, conn);
                 marks.with_outcome(outcome, reply).repeat(count as usize)
             });
             let reply = errors.as_deref().unwrap_or(reply);
@@ -133,15 +142,20 @@ pub fn answer(
             }
             match is_delayed(node, conn) {
                 true => node.listeners.barrier.add(conn, Delayed::Answered(count)),
-                false => on_answered(node, net, conn, count),
+                false => on_answered(&mut node.clients, &mut node.metrics, net, conn, count),
             }
         }
         _ if ticket.has(ANSWERED) => {}
-        Origin::Peer => respond_with(node, conn, number, (outcome, reply)),
+        Origin::Peer => respond_with(&mut node.cluster, conn, number, (outcome, reply)),
         Origin::Shared => multiplexed::respond(node, net, ticket, outcome, reply),
         Origin::BlockedPeer => {
             let token = ticket.id.map_or(0, RequestId::token);
-            respond(node, conn, number, Response::Served(token, reply));
+            respond(
+                &mut node.cluster,
+                conn,
+                number,
+                Response::Served(token, reply),
+            );
         }
         Origin::Node => {}
     }
@@ -150,22 +164,23 @@ pub fn answer(
 /// Notes that a request with this id has failed. Without a command, later ones that have started have too.
 #[cold]
 pub fn note_failure(
-    node: &mut Node,
+    clients: &Clients,
+    waiting: &mut Waiting,
     conn: ConnId,
     id: Option<RequestId>,
     command: Option<CommandId>,
 ) {
-    let client = node.clients.get(conn).filter(|it| it.is_guarded());
+    let client = clients.get(conn).filter(|it| it.is_guarded());
     if let Some((client, id)) = client.zip(id.filter(|it| it.is_of_balancer())) {
         let number = id.number.max(client.connection.last_number);
         let has_script =
             command.is_none_or(|it| it == CommandId::Exec || table::spec(it).is_script());
-        (node.waiting.failures).add(conn, RequestId { number, ..id }, has_script);
+        (waiting.failures).add(conn, RequestId { number, ..id }, has_script);
     }
 }
 
-fn marks_of(node: &Node, conn: ConnId) -> Marks {
-    let client = node.clients.get(conn);
+fn marks_of(clients: &Clients, conn: ConnId) -> Marks {
+    let client = clients.get(conn);
     client.map_or(Marks::Off, |client| client.connection.marks)
 }
 
@@ -180,7 +195,13 @@ fn answer_with_care(
 ) {
     let (place, command) = (
         (ticket.conn, ticket.number),
-        end_blocked(node, net, ticket, reply.len()),
+        end_blocked(
+            &mut node.waiting,
+            &mut node.cluster,
+            net,
+            ticket,
+            reply.len(),
+        ),
     );
     let (ending, args) = command
         .as_ref()
@@ -218,17 +239,18 @@ fn answer_with_care(
 
 /// Removes the blocked command that has this ticket, if there is one.
 fn end_blocked(
-    node: &mut Node,
+    waiting: &mut Waiting,
+    cluster: &mut Cluster,
     net: &mut Net<'_, Node>,
     ticket: &Ticket,
     bytes: usize,
 ) -> Option<BlockedCommand> {
-    let commands = &mut node.waiting.blocked.commands;
+    let commands = &mut waiting.blocked.commands;
     commands
         .get(&ticket.conn)
         .filter(|it| it.ticket.number == ticket.number)?;
     let command = commands.remove(&ticket.conn)?;
-    if let Some(peers) = node.cluster.peers_mut() {
+    if let Some(peers) = cluster.peers_mut() {
         peers
             .session
             .on_finished(ticket.shard, command.ticket.id, bytes);
@@ -249,7 +271,13 @@ pub fn deliver_long(cx: &mut Cx<'_, Node>, ticket: &Ticket, mut reply: Vec<u8>) 
         Some(queue) => {
             queue.advance(&mut reply);
             write_out(cx.app, &mut cx.net, ticket.conn, &mut reply, Vec::new());
-            on_answered(cx.app, &mut cx.net, ticket.conn, 1);
+            on_answered(
+                &mut cx.app.clients,
+                &mut cx.app.metrics,
+                &mut cx.net,
+                ticket.conn,
+                1,
+            );
         }
         None => answer(
             cx.app,
@@ -299,22 +327,29 @@ pub fn delay(node: &mut Node, conn: ConnId, reply: &mut Reply<'_>, before: usize
         client.pending.count += 1;
         let number = client.pending.queue.assign(Place::HARMLESS);
         let (bytes, shared) = reply.split_off(before);
-        add_to_barrier(node, (conn, number), bytes, shared);
+        add_to_barrier(
+            &mut node.clients,
+            &mut node.listeners,
+            (conn, number),
+            bytes,
+            shared,
+        );
         node.listeners.barrier.add(conn, Delayed::Answered(1));
     }
 }
 
 fn add_to_barrier(
-    node: &mut Node,
+    clients: &mut Clients,
+    listeners: &mut Listeners,
     (conn, number): (ConnId, u64),
     reply: Vec<u8>,
     shared: Vec<Insertion>,
 ) {
-    if let Some(client) = node.clients.get_mut(conn) {
+    if let Some(client) = clients.get_mut(conn) {
         client.pending.bytes += reply.len() + shared.iter().map(|it| it.1.len()).sum::<usize>();
     }
     let step = Delayed::Reply(number, reply, shared);
-    node.listeners.barrier.add(conn, step);
+    listeners.barrier.add(conn, step);
 }
 
 /// Takes a step that has waited for the barrier.
@@ -325,7 +360,9 @@ pub fn continue_delayed(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId, 
             // Messages about a client's own writes follow their replies.
             invalidation::send_to(node, net, conn);
         }
-        Delayed::Answered(count) => on_answered(node, net, conn, count),
+        Delayed::Answered(count) => {
+            on_answered(&mut node.clients, &mut node.metrics, net, conn, count)
+        }
     }
 }
 
@@ -333,7 +370,13 @@ pub fn continue_delayed(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId, 
 fn end_delay(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
     let steps = node.listeners.barrier.take(conn);
     if !steps.is_empty() {
-        invalidation::send_due(node, net, conn, &[Invalidation::All]);
+        invalidation::send_due(
+            &mut node.clients,
+            &node.config,
+            net,
+            conn,
+            &[Invalidation::All],
+        );
     }
     for step in steps {
         continue_delayed(node, net, conn, step);
@@ -341,14 +384,20 @@ fn end_delay(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
 }
 
 /// Commands of a client have been answered.
-fn on_answered(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId, count: u32) {
-    let Some(client) = node.clients.get_mut(conn).filter(|_| count > 0) else {
+fn on_answered(
+    clients: &mut Clients,
+    metrics: &mut Metrics,
+    net: &mut Net<'_, Node>,
+    conn: ConnId,
+    count: u32,
+) {
+    let Some(client) = clients.get_mut(conn).filter(|_| count > 0) else {
         return;
     };
     let pending = &mut client.pending;
     pending.count -= count;
     pending.order.on_replied(pending.queue.next_number());
-    let latencies = &mut node.metrics.stats.latencies;
+    let latencies = &mut metrics.stats.latencies;
     pending.arrivals.answer(count, net.clock(), latencies);
     if pending.count == 0 {
         // What the leader alone has acknowledged may not be committed yet.
@@ -367,7 +416,13 @@ fn send(
     shared: Vec<Insertion>,
 ) {
     if is_delayed(node, conn) {
-        return add_to_barrier(node, (conn, number), reply.to_vec(), shared);
+        return add_to_barrier(
+            &mut node.clients,
+            &mut node.listeners,
+            (conn, number),
+            reply.to_vec(),
+            shared,
+        );
     }
     send_now(node, net, (conn, number), reply, shared);
 }
@@ -411,7 +466,7 @@ fn write_out(
     } else if !may_cork || client.peer.is_some() {
         client.pending.queue.cork_if(false, out);
     } else if client.pending.queue.cork(out) {
-        return start_cork(node, net, conn);
+        return start_cork(&mut node.waiting, net, conn);
     }
     output::send(&mut node.clients, net, conn, out, shared);
 }
@@ -429,12 +484,12 @@ pub fn cork_before_write(
         && client.pending.count > 0
         && client.pending.queue.cork_if(true, out)
     {
-        start_cork(node, net, conn);
+        start_cork(&mut node.waiting, net, conn);
     }
 }
 
-fn start_cork(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
-    if node.waiting.corks.add(conn) {
+fn start_cork(waiting: &mut Waiting, net: &mut Net<'_, Node>, conn: ConnId) {
+    if waiting.corks.add(conn) {
         net.call_later(CORK, on_cork_timer);
     }
 }
@@ -452,12 +507,12 @@ pub fn disconnect(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
 
 /// Disconnects a client whose command with this ticket has no result.
 pub fn disconnect_at(node: &mut Node, net: &mut Net<'_, Node>, ticket: &Ticket) {
-    if !closing::has_begun(node, net, ticket.conn) {
+    if !closing::has_begun(&node.clients, net, ticket.conn) {
         let (address, shard) = (node.clients.address_of(ticket.conn), ticket.shard);
         log::info!("closing client {address}: its command for shard {shard} has lost the leader");
     }
     disconnect(node, net, ticket.conn);
-    end_blocked(node, net, ticket, 0);
+    end_blocked(&mut node.waiting, &mut node.cluster, net, ticket, 0);
 }
 
 /// Closes the connection of a client that has exceeded a limit or killed itself. A balancer is notified, so that it
@@ -466,8 +521,8 @@ pub fn dismiss(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
     end_delay(node, net, conn);
     let is_told = |it: &Client| it.is_guarded() && it.pending.count == 0;
     if node.clients.get(conn).is_some_and(is_told) {
-        closing::mark_if_answered(node, net, conn);
-        net.write_to(conn, &marks_of(node, conn).of_kill());
+        closing::mark_if_answered(&node.clients, &node.waiting, net, conn);
+        net.write_to(conn, &marks_of(&node.clients, conn).of_kill());
     }
     disconnect(node, net, conn);
 }
@@ -493,8 +548,8 @@ pub fn kill(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
     let unsent = net.out_len_of(conn) + client.map_or(0, |it| it.pending.queue.bytes());
     let lacks_replies = unsent > 0 || closing::needs_errors(node, conn);
     if is_told {
-        closing::mark_if_answered(node, net, conn);
-        net.write_to(conn, &marks_of(node, conn).of_kill());
+        closing::mark_if_answered(&node.clients, &node.waiting, net, conn);
+        net.write_to(conn, &marks_of(&node.clients, conn).of_kill());
         net.lose(conn);
     } else if lacks_replies && unsent <= KILLED_UNSENT_BYTES_MAX {
         // Without all replies to a pipeline, its library would send the writes that were executed again.
@@ -505,20 +560,20 @@ pub fn kill(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
 }
 
 fn on_cork_timer(cx: &mut Cx<'_, Node>) {
-    if uncork(cx.app, &mut cx.net) {
+    if uncork(&mut cx.app.clients, &mut cx.app.waiting, &mut cx.net) {
         cx.net.call_later(CORK, on_cork_timer);
     }
 }
 
 /// Sends replies that have been corked long enough. Returns true if there are more; a second call sends those.
-pub fn uncork(node: &mut Node, net: &mut Net<'_, Node>) -> bool {
-    let (due, is_more) = node.waiting.corks.take_due();
+pub fn uncork(clients: &mut Clients, waiting: &mut Waiting, net: &mut Net<'_, Node>) -> bool {
+    let (due, is_more) = waiting.corks.take_due();
     for conn in due {
-        let client = node.clients.get_mut(conn);
+        let client = clients.get_mut(conn);
         let mut corked = client.map_or_else(Vec::new, |client| client.pending.queue.uncork());
         if !corked.is_empty() {
             failpoint::reach(Point::RepliesUncorked);
-            output::send(&mut node.clients, net, conn, &mut corked, Vec::new());
+            output::send(clients, net, conn, &mut corked, Vec::new());
         }
     }
     is_more

@@ -62,11 +62,12 @@ pub fn evict(node: &mut Node, net: &mut Net<'_, Node>) {
         return;
     }
     // Clients that only wait for their last replies free their memory soon.
-    let leaving = clients(node, net).filter(|(it, _)| closing::has_begun(node, net, it.conn));
+    let leaving =
+        clients(node, net).filter(|(it, _)| closing::has_begun(&node.clients, net, it.conn));
     let leaving_bytes: usize = leaving.map(|(_, bytes)| bytes).sum();
     let mut lacking = spare.min(0).unsigned_abs().saturating_sub(leaving_bytes);
     let evictable = clients(node, net).filter(|(client, _)| {
-        let is_closing = closing::has_begun(node, net, client.conn);
+        let is_closing = closing::has_begun(&node.clients, net, client.conn);
         !client.modes.no_evict && !is_closing
     });
     let mut evictable: Vec<(usize, ConnId)> = evictable

@@ -9,7 +9,8 @@
 
 use crate::command::id::CommandId;
 use crate::command::resolve;
-use crate::node::Node;
+use crate::node::clients::client::Clients;
+use crate::node::{Config, Node, Waiting};
 use crate::order::closing::{self, NOT_EXECUTED, Unanswered};
 use crate::order::mark::Mark;
 use crate::order::outcome::Failure;
@@ -27,22 +28,22 @@ use super::reply_queue::Place;
 const WITHHELD_BYTES_MAX: usize = 256 << 10;
 
 /// Whether a client is disconnected, or only waits for its last replies.
-pub fn has_begun(node: &Node, net: &Net<'_, Node>, conn: ConnId) -> bool {
-    let client = node.clients.get(conn);
+pub fn has_begun(clients: &Clients, net: &Net<'_, Node>, conn: ConnId) -> bool {
+    let client = clients.get(conn);
     net.is_disconnecting_of(conn) || client.is_some_and(|it| it.pending.last_replies.is_some())
 }
 
 /// Whether a client may get errors before a disconnect at all.
-fn accepts_errors(node: &Node, client: &Client) -> bool {
+fn accepts_errors(config: &Config, client: &Client) -> bool {
     // A balancer repeats the requests or answers them itself, and a front end has its own protocol.
     let is_direct = client.connection.guard.is_none() && client.pending.unconverted.is_none();
-    is_direct && node.config.options.answers_before_closing
+    is_direct && config.options.answers_before_closing
 }
 
 /// What each pending number of a client stands for, and then the command in which its session waits.
-fn unanswered(node: &Node, client: &Client) -> Vec<Unanswered> {
+fn unanswered(waiting: &Waiting, client: &Client) -> Vec<Unanswered> {
     let queue = &client.pending.queue;
-    let blocked = node.waiting.blocked.commands.get(&client.conn);
+    let blocked = waiting.blocked.commands.get(&client.conn);
     let kind = |(number, place): (u64, Place)| {
         let is_blocked = blocked.is_some_and(|it| it.ticket.number == number);
         let has_reply = queue.early_reply(number).is_some();
@@ -67,8 +68,8 @@ fn unanswered(node: &Node, client: &Client) -> Vec<Unanswered> {
 }
 
 /// How many of the [`unanswered`] commands of a client get a reply before a disconnect; `None`: it is only closed.
-fn answered_count(node: &Node, client: &Client, kinds: &[Unanswered]) -> Option<usize> {
-    if !accepts_errors(node, client) {
+fn answered_count(config: &Config, client: &Client, kinds: &[Unanswered]) -> Option<usize> {
+    if !accepts_errors(config, client) {
         return None;
     }
     let lacks_reply = !kinds.is_empty() || client.pending.has_kept_input;
@@ -79,25 +80,35 @@ fn answered_count(node: &Node, client: &Client, kinds: &[Unanswered]) -> Option<
 /// Whether a client would get errors if it were disconnected now.
 pub fn needs_errors(node: &Node, conn: ConnId) -> bool {
     let client = node.clients.get(conn);
-    client.is_some_and(|it| answered_count(node, it, &unanswered(node, it)).is_some())
+    client.is_some_and(|it| {
+        answered_count(&node.config, it, &unanswered(&node.waiting, it)).is_some()
+    })
 }
 
 /// Whether `UNKNOWN` would be among those errors.
 pub fn has_unanswered_write(node: &Node, conn: ConnId) -> bool {
-    let client = node.clients.get(conn).filter(|it| accepts_errors(node, it));
-    client.is_some_and(|it| unanswered(node, it).contains(&Unanswered::Write))
+    let client = node
+        .clients
+        .get(conn)
+        .filter(|it| accepts_errors(&node.config, it));
+    client.is_some_and(|it| unanswered(&node.waiting, it).contains(&Unanswered::Write))
 }
 
 /// Before the connection of a balancer is closed: sends it a mark if every request that has started has its reply. The
 /// balancer then reports no unknown outcome for the requests that are still on their way.
-pub(super) fn mark_if_answered(node: &Node, net: &mut Net<'_, Node>, conn: ConnId) {
-    let Some(client) = node.clients.get(conn) else {
+pub(super) fn mark_if_answered(
+    clients: &Clients,
+    waiting: &Waiting,
+    net: &mut Net<'_, Node>,
+    conn: ConnId,
+) {
+    let Some(client) = clients.get(conn) else {
         return;
     };
     let is_balancer =
         client.is_guarded() && client.connection.is_proxied && client.connection.marks == Marks::On;
     let has_unsent = client.pending.count > 0 || client.pending.queue.bytes() > 0;
-    let may_be_running = client.is_waiting || node.waiting.script.is_some();
+    let may_be_running = client.is_waiting || waiting.script.is_some();
     if is_balancer && !has_unsent && !may_be_running {
         let mut mark = Vec::new();
         Mark::Answered.write(&mut mark);
@@ -116,15 +127,15 @@ fn error(client: &Client, failure: Failure<'_>) -> Vec<u8> {
 
 /// Closes the connection of a client, after errors for its remaining requests if their pipeline writes.
 pub(super) fn begin(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
-    if has_begun(node, net, conn) {
+    if has_begun(&node.clients, net, conn) {
         return;
     }
     let Some(client) = node.clients.get(conn) else {
         return net.lose(conn);
     };
-    let kinds = unanswered(node, client);
-    let Some(count) = answered_count(node, client, &kinds) else {
-        mark_if_answered(node, net, conn);
+    let kinds = unanswered(&node.waiting, client);
+    let Some(count) = answered_count(&node.config, client, &kinds) else {
+        mark_if_answered(&node.clients, &node.waiting, net, conn);
         return net.lose(conn);
     };
     let queue = &client.pending.queue;
@@ -148,19 +159,24 @@ pub(super) fn begin(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
     }
     match may_refuse_more {
         true => net.post(conn, Message::Refuse),
-        false => finish(node, net, conn),
+        false => finish(&mut node.clients, net, conn),
     }
 }
 
 /// Adds the error for a request that has not started. Returns false if the connection is closed in its place.
-pub fn refuse(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId, args: Args<'_>) -> bool {
+pub fn refuse(
+    clients: &mut Clients,
+    net: &mut Net<'_, Node>,
+    conn: ConnId,
+    args: Args<'_>,
+) -> bool {
     let gets_no_error = resolve::command(args).is_some_and(|spec| {
         resolve::may_wait(spec, args) || matches!(spec.id, CommandId::Quit | CommandId::ClientReply)
     });
     if gets_no_error {
         return false;
     }
-    let Some(client) = node.clients.get_mut(conn) else {
+    let Some(client) = clients.get_mut(conn) else {
         return false;
     };
     let error = error(client, NOT_EXECUTED);
@@ -173,8 +189,8 @@ pub fn refuse(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId, args: Args
 }
 
 /// Sends the errors that were withheld, if there are any, and closes the connection.
-pub fn finish(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
-    let client = node.clients.get_mut(conn);
+pub fn finish(clients: &mut Clients, net: &mut Net<'_, Node>, conn: ConnId) {
+    let client = clients.get_mut(conn);
     if let Some(out) = client.and_then(|it| it.pending.last_replies.as_mut()) {
         net.write_buf_to(conn, out);
     }

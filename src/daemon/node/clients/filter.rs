@@ -6,13 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::command::parse::{self, SYNTAX};
+use crate::node::auth::users::Access;
+use crate::node::clients::client::Clients;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
 use crate::wire::number;
 use crate::wire::request::Args;
 
 use super::client::Client;
-use crate::node::Node;
+use crate::node::{Config, Waiting};
 
 /// The flags that a filter may name: those of Marline's clients, and those that only clients of Redis or Valkey have.
 const FLAGS: &[u8] = b"ABEIMNOPRSTUabcdeirtux";
@@ -71,25 +73,38 @@ impl<'a> Filter<'a> {
     ///
     /// # Errors
     /// The reply to invalid ones.
-    pub fn of_list(node: &Node, options: Args<'a>) -> Result<Filter<'a>, Vec<u8>> {
-        Filter::parse(node, options, false)
+    pub fn of_list(
+        access: &Access,
+        config: &Config,
+        options: Args<'a>,
+    ) -> Result<Filter<'a>, Vec<u8>> {
+        Filter::parse(access, config, options, false)
     }
 
     /// The filters of CLIENT KILL, or its single address.
     ///
     /// # Errors
     /// The reply to invalid ones.
-    pub fn of_kill(node: &Node, options: Args<'a>) -> Result<Filter<'a>, Vec<u8>> {
+    pub fn of_kill(
+        access: &Access,
+        config: &Config,
+        options: Args<'a>,
+    ) -> Result<Filter<'a>, Vec<u8>> {
         match options.len() {
             1 => Ok(Filter {
                 values: [((Attribute::Addr, false), options.at(0))].into(),
                 ..Filter::default()
             }),
-            _ => Filter::parse(node, options, true),
+            _ => Filter::parse(access, config, options, true),
         }
     }
 
-    fn parse(node: &Node, mut options: Args<'a>, kills: bool) -> Result<Filter<'a>, Vec<u8>> {
+    fn parse(
+        access: &Access,
+        config: &Config,
+        mut options: Args<'a>,
+        kills: bool,
+    ) -> Result<Filter<'a>, Vec<u8>> {
         let mut filter = Filter {
             skips_own: kills,
             ..Filter::default()
@@ -108,7 +123,7 @@ impl<'a> Filter<'a> {
             filter.values.insert((attribute, is_negated), value);
             syntax_error = &syntax.text;
             if attribute != Attribute::Id {
-                check(node, attribute, word, value)?;
+                check(access, config, attribute, word, value)?;
                 continue;
             }
             let more: Vec<i64> = options.iter().map_while(number::parse_i64).collect();
@@ -130,7 +145,8 @@ impl<'a> Filter<'a> {
     /// The clients that match. `own`: the connection of the command.
     pub fn select<'n>(
         &self,
-        node: &'n Node,
+        clients: &'n Clients,
+        waiting: &'n Waiting,
         now: Nanos,
         own: ConnId,
     ) -> impl Iterator<Item = &'n Client> {
@@ -138,18 +154,18 @@ impl<'a> Filter<'a> {
         let includes_links = [Attribute::Id, Attribute::Addr, Attribute::Type]
             .into_iter()
             .any(is_given);
-        node.clients.iter().filter(move |client| {
+        clients.iter().filter(move |client| {
             (includes_links || client.peer.is_none())
                 && !(self.skips_own && client.conn == own)
                 && (self.values.iter())
-                    .all(|(&key, value)| self.has(node, client, now, key, value) != key.1)
+                    .all(|(&key, value)| self.has(waiting, client, now, key, value) != key.1)
         })
     }
 
     /// Whether an attribute of a client has this value.
     fn has(
         &self,
-        node: &Node,
+        waiting: &Waiting,
         client: &Client,
         now: Nanos,
         key: (Attribute, bool),
@@ -173,7 +189,7 @@ impl<'a> Filter<'a> {
             Attribute::LibVer => !value.is_empty() && labels.is_some_and(|it| it.version == value),
             Attribute::Db => number::parse_u64(value) == Some(client.modes.db.into()),
             Attribute::Flags => {
-                let flags = client.flags(node.waiting.blocked.commands.contains_key(&client.conn));
+                let flags = client.flags(waiting.blocked.commands.contains_key(&client.conn));
                 value.iter().all(|flag| flags.as_bytes().contains(flag))
             }
             Attribute::Capa => value.is_empty() || labels.is_some_and(|it| it.can_redirect),
@@ -205,7 +221,13 @@ fn has_type(client: &Client, word: &[u8]) -> bool {
 }
 
 /// Checks the value of the filter `word`.
-fn check(node: &Node, attribute: Attribute, word: &[u8], value: &[u8]) -> Result<(), Vec<u8>> {
+fn check(
+    access: &Access,
+    config: &Config,
+    attribute: Attribute,
+    word: &[u8],
+    value: &[u8],
+) -> Result<(), Vec<u8>> {
     const TYPES: [&str; 6] = ["normal", "pubsub", "replica", "slave", "master", "primary"];
     let word = String::from_utf8_lossy(word).to_ascii_uppercase();
     let shown = parse::as_c_string(value);
@@ -225,8 +247,8 @@ fn check(node: &Node, attribute: Attribute, word: &[u8], value: &[u8]) -> Result
             false => Err([text.as_bytes(), shown].concat()),
         }
     };
-    let is_user = || str::from_utf8(value).is_ok_and(|name| node.access.users.get(name).is_some());
-    let last_db = i64::from(node.config.options.databases) - 1;
+    let is_user = || str::from_utf8(value).is_ok_and(|name| access.users.get(name).is_some());
+    let last_db = i64::from(config.options.databases) - 1;
     match attribute {
         Attribute::Type if !TYPES.iter().any(|name| parse::is(value, name)) => {
             Err([b"ERR Unknown client type '", shown, b"'"].concat())

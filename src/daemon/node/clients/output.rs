@@ -10,7 +10,7 @@ use crate::wire::reply::ReplyFormat;
 
 use super::client::Clients;
 use super::message::Message;
-use crate::node::Node;
+use crate::node::{Config, Node};
 
 /// How long a message waits for the reply to a write, unless the client uses RESP2.
 const PUSH_DELAY_MAX: Duration = Duration::from_millis(250);
@@ -18,15 +18,21 @@ const PUSH_DELAY_MAX: Duration = Duration::from_millis(250);
 /// Whether a client can be sent another message that it has not requested. It is closed if it has read too few,
 /// because publishers do not slow down for slow subscribers.
 /// `unsent`: bytes of replies that precede the message and were not handed to the connection.
-pub fn accepts_push(node: &Node, net: &mut Net<'_, Node>, conn: ConnId, unsent: usize) -> bool {
-    let client = node.clients.get(conn);
+pub fn accepts_push(
+    clients: &Clients,
+    config: &Config,
+    net: &mut Net<'_, Node>,
+    conn: ConnId,
+    unsent: usize,
+) -> bool {
+    let client = clients.get(conn);
     if client.is_some_and(|it| it.pending.last_replies.is_some()) {
         return false;
     }
-    let bytes_max = node.config.options.pushed_bytes_max;
+    let bytes_max = config.options.pushed_bytes_max;
     let is_accepted = net.out_len_of(conn) + unsent <= bytes_max;
     if !is_accepted {
-        let address = node.clients.address_of(conn);
+        let address = clients.address_of(conn);
         let mebibytes = bytes_max >> 20;
         log::warn!(
             "closing client {address}: {mebibytes} MiB of unread pushed messages; see client-push-limit"
@@ -43,7 +49,7 @@ pub fn push(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId, message: &[u
         .clients
         .get(conn)
         .map_or(0, |it| it.pending.queue.published_bytes());
-    if !accepts_push(node, net, conn, kept) {
+    if !accepts_push(&node.clients, &node.config, net, conn, kept) {
         return;
     }
     let Some(client) = node.clients.get_mut(conn) else {

@@ -26,16 +26,21 @@ use crate::wire::reply::{Reply, ReplyFormat};
 use crate::wire::request::{Args, OwnedArgs};
 
 use super::tracking::{Invalidation, Mode, Writer};
-use crate::node::Node;
 use crate::node::clients::client::{Client, Clients};
 use crate::node::clients::output;
+use crate::node::{Config, Listeners, Node, Waiting};
 
 /// The channel of the messages to clients that use RESP2.
 const CHANNEL: &[u8] = b"__redis__:invalidate";
 
 /// Notes that a client requests these keys, if it caches them.
-fn on_read<'k>(node: &mut Node, conn: ConnId, keys: impl Iterator<Item = &'k [u8]>) {
-    let Some(client) = node.clients.get_mut(conn) else {
+fn on_read<'k>(
+    clients: &mut Clients,
+    listeners: &mut Listeners,
+    conn: ConnId,
+    keys: impl Iterator<Item = &'k [u8]>,
+) {
+    let Some(client) = clients.get_mut(conn) else {
         return;
     };
     let Some(tracking) = client.tracking.as_mut().filter(|it| it.may_cache()) else {
@@ -44,18 +49,24 @@ fn on_read<'k>(node: &mut Node, conn: ConnId, keys: impl Iterator<Item = &'k [u8
     for key in keys {
         tracking.on_requested(client.pending.queue.assigned(), key);
         if tracking.notes_reads() {
-            node.listeners.tracking.on_read(conn, key);
+            listeners.tracking.on_read(conn, key);
         }
     }
 }
 
 /// Notes the keys that a script of a client has read; `None`: they are unknown, so that its reply must not stay in the
 /// cache. `number`: the place of that reply, unless it is the next one.
-pub fn on_script(node: &mut Node, conn: ConnId, number: Option<u64>, keys: Option<Args<'_>>) {
-    let Some(client) = node.clients.get_mut(conn) else {
+pub fn on_script(
+    clients: &mut Clients,
+    listeners: &mut Listeners,
+    conn: ConnId,
+    number: Option<u64>,
+    keys: Option<Args<'_>>,
+) {
+    let Some(client) = clients.get_mut(conn) else {
         return;
     };
-    let (table, Some(tracking)) = (&mut node.listeners.tracking, &mut client.tracking) else {
+    let (table, Some(tracking)) = (&mut listeners.tracking, &mut client.tracking) else {
         return;
     };
     let Some(keys) = keys else {
@@ -73,14 +84,15 @@ pub fn on_script(node: &mut Node, conn: ConnId, number: Option<u64>, keys: Optio
 
 /// As [`on_script`], after the report of a leader. If that `may_be_late`, changes of its keys may have preceded it.
 pub fn on_forwarded_script(
-    node: &mut Node,
+    clients: &mut Clients,
+    listeners: &mut Listeners,
     ticket: &Ticket,
     keys: Option<Args<'_>>,
     may_be_late: bool,
 ) {
-    let client = node.clients.get_mut(ticket.conn);
+    let client = clients.get_mut(ticket.conn);
     let (table, Some(tracking)) = (
-        &mut node.listeners.tracking,
+        &mut listeners.tracking,
         client.and_then(|it| it.tracking.as_mut()),
     ) else {
         return;
@@ -92,13 +104,19 @@ pub fn on_forwarded_script(
             table.with_messages.insert(ticket.conn);
         }
     }
-    on_script(node, ticket.conn, Some(ticket.number), keys);
+    on_script(clients, listeners, ticket.conn, Some(ticket.number), keys);
 }
 
 /// Notes the keys that the next request of a client reads, and forgets those of the answered ones. A script counts when
 /// it has run.
-pub fn on_request(node: &mut Node, conn: ConnId, spec: &CommandSpec, args: Args<'_>) {
-    let Some(client) = node.clients.get_mut(conn) else {
+pub fn on_request(
+    clients: &mut Clients,
+    listeners: &mut Listeners,
+    conn: ConnId,
+    spec: &CommandSpec,
+    args: Args<'_>,
+) {
+    let Some(client) = clients.get_mut(conn) else {
         return;
     };
     let Some(tracking) = &mut client.tracking else {
@@ -110,7 +128,7 @@ pub fn on_request(node: &mut Node, conn: ConnId, spec: &CommandSpec, args: Args<
         || spec.is_script()
         || spec.id == CommandId::Exec;
     if client.pending.count == 0 {
-        tracking.changes_before = node.listeners.tracking.changes;
+        tracking.changes_before = listeners.tracking.changes;
         tracking.has_recent_read = false;
     }
     let transaction = client
@@ -118,22 +136,33 @@ pub fn on_request(node: &mut Node, conn: ConnId, spec: &CommandSpec, args: Args<
         .as_ref()
         .filter(|_| spec.id == CommandId::Exec);
     let queued = transaction.map(|transaction| Arc::clone(&transaction.queued));
-    on_command(node, conn, spec, args);
+    on_command(clients, listeners, conn, spec, args);
     for args in queued
         .iter()
         .flat_map(|queued| queued.iter())
         .map(OwnedArgs::args)
     {
         if let Some(spec) = resolve::command(args) {
-            on_command(node, conn, spec, args);
+            on_command(clients, listeners, conn, spec, args);
         }
     }
 }
 
 /// Notes the keys that one command of a client reads.
-pub fn on_command(node: &mut Node, conn: ConnId, spec: &CommandSpec, args: Args<'_>) {
+pub fn on_command(
+    clients: &mut Clients,
+    listeners: &mut Listeners,
+    conn: ConnId,
+    spec: &CommandSpec,
+    args: Args<'_>,
+) {
     if spec.is(flag::READONLY) && !spec.is_script() {
-        on_read(node, conn, spec.keys.positions(args).map(|at| args.at(at)));
+        on_read(
+            clients,
+            listeners,
+            conn,
+            spec.keys.positions(args).map(|at| args.at(at)),
+        );
     }
 }
 
@@ -160,7 +189,7 @@ pub fn on_change(node: &mut Node, key: &[u8], writer: Writer) {
     if let Some(peers) = node.cluster.peers_mut() {
         peers.broadcast.add_changed(key, writer);
     }
-    invalidate(node, key, writer);
+    invalidate(&mut node.clients, &mut node.listeners, key, writer);
 }
 
 /// All keys of a shard that this node leads may have changed.
@@ -168,17 +197,17 @@ pub fn on_all_changed(node: &mut Node, writer: Writer) {
     if let Some(peers) = node.cluster.peers_mut() {
         peers.broadcast.add_all_changed(writer);
     }
-    invalidate_all_by(node, writer);
+    invalidate_all_by(&mut node.clients, &mut node.listeners, writer);
 }
 
 /// Adds messages about a changed key.
-pub fn invalidate(node: &mut Node, key: &[u8], writer: Writer) {
-    let table = &mut node.listeners.tracking;
+pub fn invalidate(clients: &mut Clients, listeners: &mut Listeners, key: &[u8], writer: Writer) {
+    let table = &mut listeners.tracking;
     if table.is_empty() {
         return;
     }
     for conn in table.on_change(key, writer.conn) {
-        let client = node.clients.get_mut(conn);
+        let client = clients.get_mut(conn);
         let Some(tracking) = client.and_then(|client| client.tracking.as_mut()) else {
             continue;
         };
@@ -196,16 +225,16 @@ pub fn invalidate(node: &mut Node, key: &[u8], writer: Writer) {
 }
 
 /// Lets every client empty its cache.
-pub fn invalidate_all(node: &mut Node) {
-    invalidate_all_by(node, Writer::NONE);
+pub fn invalidate_all(clients: &mut Clients, listeners: &mut Listeners) {
+    invalidate_all_by(clients, listeners, Writer::NONE);
 }
 
 /// Lets every client empty its cache, because of a command of this writer.
-pub fn invalidate_all_by(node: &mut Node, writer: Writer) {
-    let table = &mut node.listeners.tracking;
+pub fn invalidate_all_by(clients: &mut Clients, listeners: &mut Listeners, writer: Writer) {
+    let table = &mut listeners.tracking;
     table.forget_all();
     for &conn in &table.clients {
-        if let Some(client) = node.clients.get_mut(conn)
+        if let Some(client) = clients.get_mut(conn)
             && let Some(tracking) = &mut client.tracking
         {
             tracking.emptied_before = client.pending.queue.assigned();
@@ -221,7 +250,7 @@ pub fn send(node: &mut Node, net: &mut Net<'_, Node>) {
         return;
     }
     limit_keys(node);
-    add_broadcasts(node);
+    add_broadcasts(&mut node.clients, &mut node.listeners);
     for conn in std::mem::take(&mut node.listeners.tracking.with_messages) {
         send_to(node, net, conn);
     }
@@ -229,7 +258,7 @@ pub fn send(node: &mut Node, net: &mut Net<'_, Node>) {
 
 /// Sends the messages to one client whose time has come.
 pub fn send_to(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
-    place_new(node, conn);
+    place_new(&mut node.clients, &node.waiting, conn);
     let Some(client) = node.clients.get_mut(conn) else {
         return;
     };
@@ -242,24 +271,30 @@ pub fn send_to(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
         node.listeners.tracking.with_messages.insert(conn);
     }
     if !due.is_empty() {
-        send_due(node, net, conn, &due);
+        send_due(&mut node.clients, &node.config, net, conn, &due);
     }
 }
 
 /// Sends messages after the finished replies of their client and before its next ones, also on another connection.
-pub fn send_due(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId, due: &[Invalidation]) {
-    let Some(client) = node.clients.get_mut(conn) else {
+pub fn send_due(
+    clients: &mut Clients,
+    config: &Config,
+    net: &mut Net<'_, Node>,
+    conn: ConnId,
+    due: &[Invalidation],
+) {
+    let Some(client) = clients.get_mut(conn) else {
         return;
     };
     let redirect = client.tracking.as_ref().map_or(0, |it| it.redirect);
     let mut corked = client.pending.queue.uncork();
-    output::send(&mut node.clients, net, conn, &mut corked, Vec::new());
-    let other = node.clients.by_id(redirect).filter(|_| redirect != 0);
+    output::send(clients, net, conn, &mut corked, Vec::new());
+    let other = clients.by_id(redirect).filter(|_| redirect != 0);
     if other.is_some() {
         net.send_now(conn);
     }
     due.iter()
-        .for_each(|message| send_message(node, net, conn, message));
+        .for_each(|message| send_message(clients, config, net, conn, message));
     if let Some(other) = other {
         net.send_now(other);
     }
@@ -282,15 +317,15 @@ fn limit_keys(node: &mut Node) {
 }
 
 /// Adds the messages of this turn for clients with prefixes. None of them gets the name of a key that it may not read.
-fn add_broadcasts(node: &mut Node) {
-    let table = &mut node.listeners.tracking;
+fn add_broadcasts(clients: &mut Clients, listeners: &mut Listeners) {
+    let table = &mut listeners.tracking;
     for prefix in table.prefixes.values_mut() {
         let changed = std::mem::take(&mut prefix.changed);
         if changed.is_empty() {
             continue;
         }
         for &conn in &prefix.clients {
-            let Some(client) = node.clients.get_mut(conn) else {
+            let Some(client) = clients.get_mut(conn) else {
                 continue;
             };
             let (login, Some(tracking)) = (&client.connection.login, &mut client.tracking) else {
@@ -313,15 +348,15 @@ fn add_broadcasts(node: &mut Node) {
 }
 
 /// Gives the new messages to a client their places among its replies.
-fn place_new(node: &mut Node, conn: ConnId) {
-    let Some(client) = node.clients.get_mut(conn) else {
+fn place_new(clients: &mut Clients, waiting: &Waiting, conn: ConnId) {
+    let Some(client) = clients.get_mut(conn) else {
         return;
     };
     let Some(tracking) = client.tracking.as_mut().filter(|it| it.has_new()) else {
         return;
     };
     // A blocking command delays no message: it may wait without end.
-    let blocked = node.waiting.blocked.commands.get(&conn).map(|it| it.ticket);
+    let blocked = waiting.blocked.commands.get(&conn).map(|it| it.ticket);
     let queue = &mut client.pending.queue;
     let own_after = blocked
         .or(client.pending.wait)
@@ -349,14 +384,20 @@ pub fn receiver(clients: &Clients, id: u64) -> Option<&Client> {
 }
 
 /// Sends a message for the client `conn`, to itself or to the client that it has chosen.
-fn send_message(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId, message: &Invalidation) {
-    let Some(client) = node.clients.get(conn) else {
+fn send_message(
+    clients: &mut Clients,
+    config: &Config,
+    net: &mut Net<'_, Node>,
+    conn: ConnId,
+    message: &Invalidation,
+) {
+    let Some(client) = clients.get(conn) else {
         return;
     };
     let redirect = client.tracking.as_ref().map_or(0, |it| it.redirect);
     let receiver = match redirect {
         0 => Some(client),
-        id => receiver(&node.clients, id).filter(|it| !net.is_disconnecting_of(it.conn)),
+        id => receiver(clients, id).filter(|it| !net.is_disconnecting_of(it.conn)),
     };
     let mut out = Vec::new();
     let to = receiver.map_or(conn, |receiver| receiver.conn);
@@ -372,13 +413,13 @@ fn send_message(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId, message:
                 push.bulk(b"tracking-redir-broken");
                 push.int(redirect.cast_signed());
             }
-            let client = node.clients.get_mut(conn);
+            let client = clients.get_mut(conn);
             if let Some(tracking) = client.and_then(|client| client.tracking.as_mut()) {
                 tracking.is_redirect_broken = true;
             }
         }
     }
-    if !out.is_empty() && output::accepts_push(node, net, to, 0) {
+    if !out.is_empty() && output::accepts_push(clients, config, net, to, 0) {
         net.write_to(to, &out);
     }
 }

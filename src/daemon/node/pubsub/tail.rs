@@ -13,13 +13,14 @@ use crate::command::encode;
 use crate::command::encode::Change;
 use crate::command::encode::describe;
 use crate::engine::AppliedEntry;
+use crate::node::clients::client::Clients;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
 use crate::store::departure;
 use crate::topology::map::{META, shard_name};
 use crate::wire::reply::Reply;
 
-use crate::node::Node;
+use crate::node::{Engine, Listeners, Node};
 
 /// Unread bytes at which a client is closed.
 const UNREAD_BYTES_MAX: usize = 32 << 20;
@@ -27,8 +28,8 @@ const UNREAD_BYTES_MAX: usize = 32 << 20;
 const READ_BYTES_MAX: usize = 16 << 20;
 
 /// The lines of the applied entries after `index`; `None` if one of them is no longer in memory.
-pub fn lines_after(node: &Node, shard: u16, index: u64) -> Option<Vec<String>> {
-    let shard = node.engine.keyspace.shard(shard);
+pub fn lines_after(engine: &Engine, shard: u16, index: u64) -> Option<Vec<String>> {
+    let shard = engine.keyspace.shard(shard);
     let applied = shard.applied().index;
     let (mut lines, mut next) = (Vec::new(), index + 1);
     while next <= applied {
@@ -70,8 +71,13 @@ fn append_lines(lines: &mut Vec<String>, head: &str, mut changes: &[u8]) {
 }
 
 /// Sends an applied entry to the clients that follow its shard.
-pub fn report(node: &mut Node, net: &mut Net<'_, Node>, entry: &AppliedEntry) {
-    if entry.shard == META || !node.listeners.tails.is_new(entry) {
+pub fn report(
+    clients: &Clients,
+    listeners: &mut Listeners,
+    net: &mut Net<'_, Node>,
+    entry: &AppliedEntry,
+) {
+    if entry.shard == META || !listeners.tails.is_new(entry) {
         return;
     }
     let AppliedEntry {
@@ -83,15 +89,15 @@ pub fn report(node: &mut Node, net: &mut Net<'_, Node>, entry: &AppliedEntry) {
     );
     let mut lines = Vec::new();
     append_lines(&mut lines, &head, &entry.changes);
-    for &(conn, shard) in &node.listeners.tails.clients {
+    for &(conn, shard) in &listeners.tails.clients {
         if shard.is_none_or(|shard| shard == entry.shard) {
-            send(node, net, conn, &lines);
+            send(clients, net, conn, &lines);
         }
     }
 }
 
-fn send(node: &Node, net: &mut Net<'_, Node>, conn: ConnId, lines: &[String]) {
-    let Some(client) = node.clients.get(conn) else {
+fn send(clients: &Clients, net: &mut Net<'_, Node>, conn: ConnId, lines: &[String]) {
+    let Some(client) = clients.get(conn) else {
         return;
     };
     // A client that only waits for its last replies may have lost its permission.

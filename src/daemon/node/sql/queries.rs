@@ -27,11 +27,11 @@ use crate::wire::reply::ReplyFormat;
 use crate::wire::request::Args;
 
 use crate::node::auth::login::Login;
-use crate::node::clients::client::{Client, ReplyMode};
+use crate::node::clients::client::{Client, Clients, ReplyMode};
 use crate::node::clients::message::{Message, TaskResult};
 use crate::node::clients::{closing, output};
 use crate::node::context::{Context, Flow, LateReply};
-use crate::node::{Node, Stopping};
+use crate::node::{Node, Stopping, Waiting};
 use state::{Query, ReplyTo, Running, Task};
 
 /// Why there is no engine.
@@ -95,25 +95,25 @@ pub fn submit(
         is_repeated: false,
     };
     ctx.node.waiting.queries.waiting.push_back(query);
-    start_waiting(ctx.node, ctx.net);
+    start_waiting(&mut ctx.node.clients, &mut ctx.node.waiting, ctx.net);
     Flow::Later(LateReply::WHEN_DONE)
 }
 
 /// Gives the queries that may begin to the connections of the engine that wait.
-fn start_waiting(node: &mut Node, net: &mut Net<'_, Node>) {
-    while let Some(conn) = node.waiting.queries.ready_engine()
-        && let Some(query) = node.waiting.queries.take_next()
+fn start_waiting(clients: &mut Clients, waiting: &mut Waiting, net: &mut Net<'_, Node>) {
+    while let Some(conn) = waiting.queries.ready_engine()
+        && let Some(query) = waiting.queries.take_next()
     {
-        let description = TaskResult::Bulk(assign(node, conn, query));
+        let description = TaskResult::Bulk(assign(clients, waiting, conn, query));
         net.post(conn, Message::Done(description));
     }
 }
 
 /// Gives a query to a connection of the engine, with the user and the database of its client. Returns its description.
-fn assign(node: &mut Node, conn: ConnId, query: Query) -> Vec<u8> {
+fn assign(clients: &mut Clients, waiting: &mut Waiting, conn: ConnId, query: Query) -> Vec<u8> {
     let of_client = |client: &Client| (client.connection.login.clone(), client.modes.db);
-    let session = node.clients.get(query.client.conn).map(of_client);
-    if let (Some((login, db)), Some(engine)) = (session, node.clients.get_mut(conn)) {
+    let session = clients.get(query.client.conn).map(of_client);
+    if let (Some((login, db)), Some(engine)) = (session, clients.get_mut(conn)) {
         engine.connection.login = login;
         engine.modes.db = db;
     }
@@ -124,10 +124,7 @@ fn assign(node: &mut Node, conn: ConnId, query: Query) -> Vec<u8> {
         paused_at: None,
         is_buffered: false,
     };
-    node.waiting
-        .queries
-        .engines
-        .insert(conn, Task::Query(running));
+    waiting.queries.engines.insert(conn, Task::Query(running));
     description
 }
 
@@ -136,7 +133,12 @@ pub fn next(ctx: &mut Context<'_, '_, '_>) -> Flow {
     let queries = &mut ctx.node.waiting.queries;
     match queries.take_next() {
         Some(query) => {
-            let description = assign(ctx.node, ctx.conn, query);
+            let description = assign(
+                &mut ctx.node.clients,
+                &mut ctx.node.waiting,
+                ctx.conn,
+                query,
+            );
             ctx.reply.bulk(&description);
             Flow::Continue
         }
@@ -157,7 +159,7 @@ pub fn rows(ctx: &mut Context<'_, '_, '_>, bytes: &[u8]) -> Flow {
     let is_buffered = running.is_buffered;
     let receiver = running.query.client;
     // A client that is being disconnected gets an error in place of the result.
-    if !receiver.is_silent && !closing::has_begun(ctx.node, ctx.net, client) {
+    if !receiver.is_silent && !closing::has_begun(&ctx.node.clients, ctx.net, client) {
         let begun = (is_first && receiver.has_begun).then(|| bytes.strip_prefix(b"\n"));
         let mut bytes = begun.flatten().unwrap_or(bytes).to_vec();
         let clients = &mut ctx.node.clients;
@@ -185,12 +187,12 @@ pub fn end(ctx: &mut Context<'_, '_, '_>, error: Option<&[u8]>) -> Flow {
         });
         let client = running.query.client.conn;
         let has_sent = running.has_output && !running.query.client.is_silent;
-        match error.is_some() && has_sent && !can_end_early(ctx.node, client) {
+        match error.is_some() && has_sent && !can_end_early(&ctx.node.clients, client) {
             true => ctx.net.abort(client),
             false => ctx.net.post(client, Message::Done(result)),
         }
     }
-    start_waiting(ctx.node, ctx.net);
+    start_waiting(&mut ctx.node.clients, &mut ctx.node.waiting, ctx.net);
     ctx.reply.ok();
     Flow::Continue
 }
@@ -212,7 +214,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
         return;
     }
     // A cancelled query has freed its slot, but the engine may not have asked for the next one.
-    start_waiting(cx.app, &mut cx.net);
+    start_waiting(&mut cx.app.clients, &mut cx.app.waiting, &mut cx.net);
     let (queries, now) = (&mut cx.app.waiting.queries, cx.net.now());
     let timeout = cx.app.config.values.number("sql-timeout") * 1_000_000_000;
     let is_buffered = |task: &&Task| matches!(task, Task::Query(it) if it.is_buffered);
@@ -288,13 +290,13 @@ pub fn remove(cx: &mut Cx<'_, Node>, conn: ConnId) {
 }
 
 /// Whether an error can follow a part of a client's result. Only text has no length in front of it.
-fn can_end_early(node: &Node, client: ConnId) -> bool {
-    (node.clients.get(client)).is_some_and(|it| it.modes.format == ReplyFormat::Line)
+fn can_end_early(clients: &Clients, client: ConnId) -> bool {
+    (clients.get(client)).is_some_and(|it| it.modes.format == ReplyFormat::Line)
 }
 
 /// Reports to a client that the engine was lost.
 fn fail(cx: &mut Cx<'_, Node>, client: ConnId, has_output: bool) {
-    if has_output && !can_end_early(cx.app, client) {
+    if has_output && !can_end_early(&cx.app.clients, client) {
         return cx.net.abort(client);
     }
     if has_output {

@@ -19,9 +19,9 @@ use crate::catalog::settings::LAST_BACKUP;
 use crate::command::ranges::SHARDS_MAX;
 use crate::compact::CompactSort;
 use crate::config::shell;
-use crate::node::Node;
-use crate::node::peers::Peers;
 use crate::node::peers::clocks::DIFFERENCE_MS_MAX;
+use crate::node::peers::{Cluster, Peers};
+use crate::node::{Engine, Node};
 use crate::reactor::timer::Nanos;
 use crate::topology::map::{Map, NodeId, Placement, ReplicaId, shard_name};
 use crate::topology::zones::{self, ZONES_MIN};
@@ -217,12 +217,12 @@ impl Health {
                 "look at its other load, or replace it",
             );
         }
-        self.examine_values(node, id, &name, state);
+        self.examine_values(&node.cluster, id, &name, state);
         self.examine_history(id, &name, state);
         self.examine_certificate(id, &name, state);
     }
 
-    fn examine_values(&mut self, node: &Node, id: NodeId, name: &str, state: &str) {
+    fn examine_values(&mut self, cluster: &Cluster, id: NodeId, name: &str, state: &str) {
         let Some(damage) = ValueDamage::in_state(state) else {
             return;
         };
@@ -231,7 +231,7 @@ impl Health {
             true => format!("{name} has a damaged value file in shard {shard}: {file}"),
             false => format!("{name} cannot read a value file of shard {shard}: {file}"),
         };
-        let fix = match node.cluster.place() {
+        let fix = match cluster.place() {
             _ if !damage.is_corruption => "check its disk; the node reads the file again by itself",
             Some((map, _)) if map.voters(damage.shard).len() >= REPLICAS_MIN => {
                 "it repairs itself when all members are up, and another replica is intact; check its disk"
@@ -340,7 +340,7 @@ impl Health {
         let voters = map
             .placements
             .iter()
-            .take(shards_with_keys(node, map))
+            .take(shards_with_keys(&node.engine, map))
             .flat_map(Placement::all);
         let with_keys: BTreeSet<NodeId> = voters.map(ReplicaId::node).collect();
         let (health, mut versions) = (&peers.membership.health, BTreeSet::new());
@@ -451,7 +451,7 @@ impl Health {
     fn add_idle(&mut self, node: &Node, map: &Map, id: NodeId) {
         let first = match reshard_command(node, map, 0) {
             Some(command) => format!("give it keys with {command}"),
-            None if shards_with_keys(node, map) > 1 => {
+            None if shards_with_keys(&node.engine, map) > 1 => {
                 "wait until replicas have moved to it".to_owned()
             }
             None => format!("give it keys with {}", node.command_line("spread")),
@@ -560,8 +560,8 @@ impl Health {
 }
 
 /// Number of the shards that own keys, or do so after the running move.
-fn shards_with_keys(node: &Node, map: &Map) -> usize {
-    let Some(layout) = node.engine.owners().layout() else {
+fn shards_with_keys(engine: &Engine, map: &Map) -> usize {
+    let Some(layout) = engine.owners().layout() else {
         return map.shards.into();
     };
     let spread = [&layout.from, &layout.to]
@@ -572,7 +572,10 @@ fn shards_with_keys(node: &Node, map: &Map) -> usize {
 
 /// The command that adds shards, if spread keys have too few replicas for the nodes and so many further ones.
 fn reshard_command(node: &Node, map: &Map, further: usize) -> Option<String> {
-    let (shards, nodes) = (shards_with_keys(node, map), map.nodes.len() + further);
+    let (shards, nodes) = (
+        shards_with_keys(&node.engine, map),
+        map.nodes.len() + further,
+    );
     let wanted = (2 * nodes).clamp(16, SHARDS_MAX.into());
     (shards > 1 && shards * usize::from(map.replicas) < nodes)
         .then(|| format!("{} cluster reshard {wanted}", node.command_line("cli")))

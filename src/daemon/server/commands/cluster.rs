@@ -164,11 +164,13 @@ pub fn id(it: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) {
         _ if args.len() > 2 && !wants_details => reply.error_bytes(&SYNTAX.text),
         Some(id) if wants_details => reply.verbatim(&founding::details(it.node).text(id)),
         Some(id) => reply.bulk(id.to_string().as_bytes()),
-        None if repair::pending(it.node).is_some() => reply.error(&repair::waiting_text(it.node)),
+        None if repair::pending(&it.node.cluster).is_some() => {
+            reply.error(&repair::waiting_text(&it.node.lifecycle))
+        }
         None if it.node.engine.is_loading() => {
             reply.error("LOADING Marline is loading the dataset in memory");
         }
-        None => reply.error(&bootstrap::waiting_text(it.node)),
+        None => reply.error(&bootstrap::waiting_text(&it.node.cluster, &it.node.config)),
     }
 }
 

@@ -5,8 +5,8 @@ use crate::command::glob::Glob;
 use crate::config::values::{Origin, Values};
 use crate::config::{Options, redis, table};
 use crate::node::context::{Context, Flow, Observer};
+use crate::node::peers::Cluster;
 
-use crate::node::Node;
 use crate::node::stats::metrics::Stats;
 use crate::server::{catalog, certificates};
 use crate::wire::reply::Reply;
@@ -65,7 +65,7 @@ pub fn set(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
             Err(text) => return ctx.error(&text),
         };
     if let Some(value) = shared.get_mut(settings::REPLICAS) {
-        if let Some(reason) = replicas_error(ctx.node) {
+        if let Some(reason) = replicas_error(&ctx.node.cluster) {
             return ctx.error(&failed(settings::REPLICAS, reason));
         }
         if value == settings::DEFAULT {
@@ -75,7 +75,7 @@ pub fn set(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     let mut names = pairs.iter().step_by(2).map(String::from_utf8_lossy);
     if let Some(name) = names.find(|name| redis::tls_file_option(name).is_some()) {
         match certificates::load_changed(&ctx.node.config.options, &options) {
-            Ok(Some(loaded)) => certificates::apply(ctx.node, ctx.net, loaded),
+            Ok(Some(loaded)) => certificates::apply(&mut ctx.node.lifecycle, ctx.net, loaded),
             Ok(None) => {}
             Err(reason) => return ctx.error(&failed(&name, &reason)),
         }
@@ -93,8 +93,8 @@ pub fn set(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
 }
 
 /// Why the number of replicas cannot be changed now.
-fn replicas_error(node: &Node) -> Option<&'static str> {
-    match node.cluster.place() {
+fn replicas_error(cluster: &Cluster) -> Option<&'static str> {
+    match cluster.place() {
         None => Some("this node belongs to no cluster: add nodes with --join first"),
         Some(_) => None,
     }

@@ -83,7 +83,7 @@ pub fn hello(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     {
         return flow;
     }
-    let is_open = sentinel::is_open(ctx.node, CommandId::Hello, args);
+    let is_open = sentinel::is_open(&ctx.node.config, CommandId::Hello, args);
     if !ctx.client().connection.login.is_authenticated && !is_open {
         return ctx.error(HELLO_WITHOUT_AUTH);
     }
@@ -183,7 +183,9 @@ pub fn auth(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         return ctx.error("ERR AUTH cannot run inside MULTI");
     }
     let (user, password) = match args.len() {
-        2 if access::is_default_user_open(ctx) && !access::is_token(ctx, args.at(1)) => {
+        2 if access::is_default_user_open(&ctx.node.access)
+            && !access::is_token(&ctx.node.access, args.at(1)) =>
+        {
             return ctx.error(
                 "ERR AUTH <password> called without any password configured for the default user. \
                  Are you sure your configuration is correct?",
@@ -218,7 +220,7 @@ fn set_read_mode(ctx: &mut Context<'_, '_, '_>, allow_stale_reads: Option<bool>)
 
 /// READONLY.
 pub fn readonly(ctx: &mut Context<'_, '_, '_>, _: Args<'_>) -> Flow {
-    commit_notices::want(ctx.node);
+    commit_notices::want(&mut ctx.node.cluster);
     set_read_mode(ctx, Some(true))
 }
 

@@ -540,13 +540,16 @@ fn routes(it: &Observer<'_, '_>, out: &mut InfoWriter) {
         }
     }
     if !it.node.engine.is_loading() {
-        out.add("marline_spare_clients", masters::spare_clients(it.node));
+        out.add(
+            "marline_spare_clients",
+            masters::spare_clients(&it.node.clients, &it.node.config),
+        );
         out.add("marline_outdated_logins", it.node.access.outdated_logins);
         // The balancer of 0.14.0 reads this.
         out.add("marline_shared_connections", 1);
         out.add(
             "marline_exact_routes",
-            u8::from(masters::are_routes_exact(it.node)),
+            u8::from(masters::are_routes_exact(&it.node.engine)),
         );
     }
 }

@@ -52,8 +52,8 @@ pub fn note_relogin(client: &mut Client, _: Args<'_>, reply: &mut Reply<'_>) -> 
 }
 
 /// Whether the present client gets marks.
-pub fn are_on(ctx: &mut Context<'_, '_, '_>) -> bool {
-    ctx.client().connection.marks == Marks::On
+pub fn are_on(client: &Client) -> bool {
+    client.connection.marks == Marks::On
 }
 
 /// REPL RAW on a connection with marks. It is neither queued nor rejected, whatever the balancer's client has sent.

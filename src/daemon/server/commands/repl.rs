@@ -95,7 +95,7 @@ pub fn tail(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         let Some(from) = number::parse_u64(text).filter(|&from| from > 0) else {
             return ctx.error("ERR index must be a positive integer");
         };
-        match tail::lines_after(ctx.node, shard, from - 1) {
+        match tail::lines_after(&ctx.node.engine, shard, from - 1) {
             Some(found) => lines = found,
             None => {
                 return ctx.error(

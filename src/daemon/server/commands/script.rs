@@ -112,7 +112,7 @@ pub fn kill(ctx: &mut Context<'_, '_, '_>, kind: ScriptKind) -> Flow {
             script.is_killed |= script.kind == kind;
             Some(script.kind)
         }
-        None => busy::kill_scripts(ctx.node, ctx.net, kind),
+        None => busy::kill_scripts(&ctx.node.cluster, ctx.net, kind),
     };
     match running {
         Some(running) if running == kind => ctx.reply.ok(),

@@ -6,7 +6,7 @@ use super::config;
 use crate::command::glob::Glob;
 use crate::command::parse::is;
 use crate::config::table;
-use crate::node::Node;
+use crate::node::Config;
 use crate::node::context::{Context, Flow, Observer};
 use crate::wire::reply::{Reply, ReplyFormat};
 use crate::wire::request::{Args, OwnedArgs};
@@ -48,9 +48,9 @@ const OPTIONS: [(&str, Source); 7] = [
 ];
 
 impl Source {
-    fn value(self, node: &Node) -> String {
+    fn value(self, config: &Config) -> String {
         match self {
-            Source::Setting(name) => node.config.values.get(name).to_owned(),
+            Source::Setting(name) => config.values.get(name).to_owned(),
             Source::Limit(value, _) => value.to_string(),
         }
     }
@@ -84,7 +84,7 @@ pub fn get(it: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) {
             let words = ["Description", source.description(), "Value"];
             words.into_iter().for_each(|it| reply.simple(it));
         }
-        reply.bulk(source.value(it.node).as_bytes());
+        reply.bulk(source.value(&it.node.config).as_bytes());
     }
 }
 
@@ -95,7 +95,7 @@ pub fn set(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
             let words = [b"CONFIG", &b"SET"[..], name.as_bytes(), args.at(3)];
             config::set(ctx, OwnedArgs::from_iter(words).args())
         }
-        Some((_, limit)) if limit.value(ctx.node).as_bytes() == args.at(3) => {
+        Some((_, limit)) if limit.value(&ctx.node.config).as_bytes() == args.at(3) => {
             ctx.reply.ok();
             Flow::Continue
         }

@@ -3,7 +3,7 @@
 use crate::cluster::replicas::{failover, sentinel};
 use crate::command::id::CommandId;
 use crate::config::address::{self, Address};
-use crate::node::Node;
+use crate::node::Config;
 use crate::node::clients::client::ClientAddress;
 use crate::node::context::{Context, Flow, Observer};
 use crate::topology::map::{Member, NodeId};
@@ -82,7 +82,7 @@ impl<'n> View<'n> {
 
     /// The view for the name in the arguments; replies with an error if it is not one of this cluster.
     fn named(it: &Observer<'n, '_>, args: Args<'_>, reply: &mut Reply<'_>) -> Option<View<'n>> {
-        let view = is_known(it.node, args.at(2)).then(|| View::of(it));
+        let view = is_known(&it.node.config, args.at(2)).then(|| View::of(it));
         if view.is_none() {
             reply.error(UNKNOWN_NAME);
         }
@@ -156,8 +156,8 @@ fn own_address(it: &Observer<'_, '_>) -> Address {
     announced.unwrap_or_else(|| address::to_connect(reached).into())
 }
 
-fn is_known(node: &Node, name: &[u8]) -> bool {
-    sentinel::names(node).any(|known| known.as_bytes() == name)
+fn is_known(config: &Config, name: &[u8]) -> bool {
+    sentinel::names(config).any(|known| known.as_bytes() == name)
 }
 
 fn write_fields(fields: &Fields, reply: &mut Reply<'_>) {
@@ -176,7 +176,7 @@ fn write_list(list: impl Iterator<Item = Fields>, reply: &mut Reply<'_>) {
 
 /// Whether a client may send this command without a password: with `sentinel-auth no`, those with which clients of
 /// Sentinel connect and find the master.
-pub fn is_open(node: &Node, command: CommandId, args: Args<'_>) -> bool {
+pub fn is_open(config: &Config, command: CommandId, args: Args<'_>) -> bool {
     let is_for_discovery = matches!(
         command,
         CommandId::SentinelGetMasterAddrByName
@@ -200,13 +200,13 @@ pub fn is_open(node: &Node, command: CommandId, args: Args<'_>) -> bool {
         CommandId::Psubscribe => names.all(|it| is_event(it) || PATTERNS.contains(&it)),
         _ => false,
     };
-    (is_for_discovery || is_for_events) && node.config.values.get("sentinel-auth") == "no"
+    (is_for_discovery || is_for_events) && config.values.get("sentinel-auth") == "no"
 }
 
 /// SENTINEL GET-MASTER-ADDR-BY-NAME name: nil for an unknown name, and on a node without a majority.
 pub fn master_address(it: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) {
     let master = View::of(it).master;
-    if !is_known(it.node, args.at(2)) || !master.is_up {
+    if !is_known(&it.node.config, args.at(2)) || !master.is_up {
         return reply.nil_array();
     }
     reply.array(2);
@@ -216,7 +216,7 @@ pub fn master_address(it: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'
 
 /// SENTINEL MASTERS.
 pub fn masters(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
-    let (view, names) = (View::of(it), sentinel::names(it.node));
+    let (view, names) = (View::of(it), sentinel::names(&it.node.config));
     write_list(names.map(|name| view.master_fields(name)), reply);
 }
 
@@ -267,7 +267,7 @@ pub fn my_id(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
 
 /// SENTINEL FAILOVER name.
 pub fn fail_over(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
-    match is_known(ctx.node, args.at(2)) {
+    match is_known(&ctx.node.config, args.at(2)) {
         true => failover::to_others(ctx),
         false => ctx.error(UNKNOWN_NAME),
     }

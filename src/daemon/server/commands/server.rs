@@ -8,10 +8,11 @@ use crate::cluster::replicas::sentinel;
 use crate::command::parse::{self, SYNTAX};
 use crate::config::REDIS_VERSION;
 use crate::machine::{allocator, usage};
-use crate::node::Node;
 use crate::node::clients::client_memory;
 use crate::node::clients::message::{Message, TaskResult};
 use crate::node::context::{Context, DelayedReply, Flow, LateReply, Observer, Until};
+use crate::node::peers::Cluster;
+use crate::node::{Engine, Node};
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
 use crate::server::shutdown;
@@ -71,14 +72,14 @@ pub fn memory_purge(ctx: &mut Context<'_, '_, '_>, _: Args<'_>) -> Flow {
         return Flow::Continue;
     }
     ctx.node.engine.free_removed();
-    purge_when_freed(ctx.node, ctx.net, ctx.conn, PURGE_CHECKS.0);
+    purge_when_freed(&ctx.node.engine, ctx.net, ctx.conn, PURGE_CHECKS.0);
     Flow::Later(LateReply::WHEN_DONE)
 }
 
-fn purge_when_freed(node: &Node, net: &mut Net<'_, Node>, conn: ConnId, checks: u32) {
-    if checks > 0 && node.engine.keyspace.is_freeing() {
+fn purge_when_freed(engine: &Engine, net: &mut Net<'_, Node>, conn: ConnId, checks: u32) {
+    if checks > 0 && engine.keyspace.is_freeing() {
         net.call_later(PURGE_CHECKS.1, move |cx| {
-            purge_when_freed(cx.app, &mut cx.net, conn, checks - 1);
+            purge_when_freed(&cx.app.engine, &mut cx.net, conn, checks - 1);
         });
     } else {
         net.defer_computation(allocator::return_free_pages, move |cx, ()| {
@@ -273,8 +274,8 @@ pub fn bgsave(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
 }
 
 /// A shard of this node whose other reachable replicas are no majority.
-fn shard_that_needs(node: &Node) -> Option<u16> {
-    let peers = node.cluster.peers()?;
+fn shard_that_needs(cluster: &Cluster) -> Option<u16> {
+    let peers = cluster.peers()?;
     let map = peers.map.as_ref()?;
     let is_other = |it: &&ReplicaId| it.node() != peers.own.node && peers.is_reachable(it.node());
     let mut shards = map
@@ -310,7 +311,7 @@ pub fn shutdown(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     }
     if has("SAFE")
         && !has("FORCE")
-        && let Some(shard) = shard_that_needs(ctx.node)
+        && let Some(shard) = shard_that_needs(&ctx.node.cluster)
     {
         let shard = shard_name(shard);
         return ctx.error(&format!(
@@ -321,6 +322,6 @@ pub fn shutdown(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     if let Some(script) = &mut ctx.node.waiting.script {
         script.is_killed = true;
     }
-    shutdown::stop(ctx.node, ctx.net);
+    shutdown::stop(&ctx.node.engine, &mut ctx.node.lifecycle, ctx.net);
     Flow::Close
 }

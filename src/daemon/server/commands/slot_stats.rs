@@ -14,11 +14,11 @@ use crate::command::parse::{INVALID_SLOT, SYNTAX, is};
 use crate::compact::CompactSort;
 use crate::engine::keyspace::slots::SlotScan;
 use crate::exec::command::NO_CLUSTER;
-use crate::node::Node;
 use crate::node::clients::answer;
 use crate::node::clients::ticket::Ticket;
 use crate::node::context::{Context, Flow};
 use crate::node::stats::slots::SlotStats;
+use crate::node::{Engine, Node};
 use crate::reactor::net::Net;
 use crate::slot::SLOTS;
 use crate::wire::number;
@@ -119,8 +119,8 @@ fn parse(args: Args<'_>, metrics: &[usize]) -> Result<Query, Vec<u8>> {
 }
 
 /// The shards that this node leads; if there are none, those that it has a replica of.
-fn own_shards(node: &Node) -> Vec<u16> {
-    let keyspace = &node.engine.keyspace;
+fn own_shards(engine: &Engine) -> Vec<u16> {
+    let keyspace = &engine.keyspace;
     let is_master = (0..keyspace.count()).any(|shard| keyspace.is_leader(shard));
     let is_own =
         |&shard: &u16| keyspace.is_leader(shard) || !is_master && !keyspace.is_absent(shard);
@@ -143,7 +143,7 @@ pub fn slot_stats(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     };
     let slots = masters::slots(ctx.node);
     let named: BTreeSet<u16> = query.slots.clone().map(|it| slots.of(it)).collect();
-    let mut shards = own_shards(ctx.node);
+    let mut shards = own_shards(&ctx.node.engine);
     // After a move, any shard may have keys of a slot.
     shards.retain(|shard| named.contains(shard) || keyspace.owners().layout().is_some());
     let scan = keyspace.begin_slots(&shards, stats.has_memory);
@@ -153,7 +153,7 @@ pub fn slot_stats(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         metrics,
         scan,
     };
-    while !counting.advance(ctx.node) {
+    while !counting.advance(&mut ctx.node.engine) {
         if !ctx.in_transaction {
             let ticket = ctx.reserve_reply(CommandId::ClusterSlotStats, 0);
             schedule_slice(ctx.net, ticket, counting);
@@ -170,7 +170,7 @@ fn schedule_slice(net: &mut Net<'_, Node>, ticket: Ticket, mut counting: Countin
         if cx.app.clients.get(ticket.conn).is_none() {
             return;
         }
-        if !counting.advance(cx.app) {
+        if !counting.advance(&mut cx.app.engine) {
             return schedule_slice(&mut cx.net, ticket, counting);
         }
         let out = encoded(ticket.format, |reply| counting.reply(cx.app, reply));
@@ -180,9 +180,9 @@ fn schedule_slice(net: &mut Net<'_, Node>, ticket: Ticket, mut counting: Countin
 
 impl Counting {
     /// Counts one slice. Returns true if the count is complete.
-    fn advance(&mut self, node: &mut Node) -> bool {
-        let at_ms = node.engine.at_ms();
-        node.engine.keyspace.continue_slots(&mut self.scan, at_ms)
+    fn advance(&mut self, engine: &mut Engine) -> bool {
+        let at_ms = engine.at_ms();
+        engine.keyspace.continue_slots(&mut self.scan, at_ms)
     }
 
     /// Replies, without the shards that have left the node during the count.

@@ -35,11 +35,12 @@ use std::time::Duration;
 
 use crate::command::session::RequestId;
 use crate::exec::admit;
-use crate::node::Node;
 use crate::node::clients::client::ClientAddress;
 use crate::node::clients::client_memory;
 use crate::node::clients::message::Message;
 use crate::node::clients::pending::Unconverted;
+use crate::node::peers::Cluster;
+use crate::node::{Config, Node};
 use crate::reactor::app::Cx;
 use crate::reactor::protocol::{Protocol, Reason};
 use crate::reactor::timer::Nanos;
@@ -197,13 +198,12 @@ impl HttpSession {
     }
 
     /// Whether this node answers a request, whatever its credentials are.
-    fn admit(&self, node: &Node, request: &Request) -> Result<(), Response> {
-        let is_for_disabled_api =
-            request.path.starts_with("/v1/") && !node.config.options.has_http_api;
+    fn admit(&self, cluster: &Cluster, config: &Config, request: &Request) -> Result<(), Response> {
+        let is_for_disabled_api = request.path.starts_with("/v1/") && !config.options.has_http_api;
         match self.refusal {
             Some(reason) => Err(json::error(reason.as_bytes())),
             None if is_for_disabled_api => Err(problem(403, NO_API)),
-            None => routes::check_site(request, node),
+            None => routes::check_site(request, cluster, config),
         }
     }
 
@@ -212,11 +212,13 @@ impl HttpSession {
         let is_unchecked = self.long_body == LongBody::Unchecked;
         let head = self.input.parser.head().filter(|_| is_unchecked);
         let (request, bytes) = head.filter(|&(_, bytes)| bytes > STRANGER_BYTES_MAX)?;
-        let found = self.admit(cx.app, request).and_then(|()| {
-            // The body is kept until it is complete, and then copied into a command.
-            let error = admit::length_error(cx.app, bytes + bytes / 2);
-            error.map_or(Ok(()), |text| Err(json::error(text.as_bytes())))
-        });
+        let found = self
+            .admit(&cx.app.cluster, &cx.app.config, request)
+            .and_then(|()| {
+                // The body is kept until it is complete, and then copied into a command.
+                let error = admit::length_error(cx.app, bytes + bytes / 2);
+                error.map_or(Ok(()), |text| Err(json::error(text.as_bytes())))
+            });
         let action = found.map(|()| Action::ReadBody { is_awaited });
         Some(Exchange::new(request, action))
     }
@@ -231,18 +233,20 @@ impl HttpSession {
         }
         let mut db = None;
         let mut tags_maps = false;
-        let found = self.admit(cx.app, request).and_then(|()| {
-            let mut query = Query::of(request)?;
-            let action = routes::route(request, &mut query, cx.app, self.is_on_main_port)?;
-            db = query.database(request)?;
-            if matches!(action, Action::Commands(_) | Action::Stream(..)) {
-                tags_maps = query.tags_maps()?;
-            }
-            let action = read_only::check(request, &mut query, action)?;
-            query.finish()?;
-            parameters::check_unused_body(request)?;
-            Ok(action)
-        });
+        let found = self
+            .admit(&cx.app.cluster, &cx.app.config, request)
+            .and_then(|()| {
+                let mut query = Query::of(request)?;
+                let action = routes::route(request, &mut query, cx.app, self.is_on_main_port)?;
+                db = query.database(request)?;
+                if matches!(action, Action::Commands(_) | Action::Stream(..)) {
+                    tags_maps = query.tags_maps()?;
+                }
+                let action = read_only::check(request, &mut query, action)?;
+                query.finish()?;
+                parameters::check_unused_body(request)?;
+                Ok(action)
+            });
         request.body = Vec::new();
         let mut exchange = Exchange::new(request, found);
         exchange.db = db;

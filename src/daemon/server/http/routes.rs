@@ -22,7 +22,8 @@ use crate::client::identity;
 use crate::cluster::members::founding;
 use crate::command::resolve;
 use crate::config::address::Address;
-use crate::node::Node;
+use crate::node::peers::Cluster;
+use crate::node::{Config, Node};
 use crate::text::to_utf8;
 use crate::wire::decode::Value;
 use crate::wire::http::{Method, Request, Response, percent_decoded, problem, site};
@@ -53,14 +54,14 @@ const HEALTH_CHECKS: [&str; 4] = ["/health", "/healthz", "/livez", "/readyz"];
 ///
 /// # Errors
 /// The response.
-pub fn check_site(request: &Request, node: &Node) -> Result<(), Response> {
+pub fn check_site(request: &Request, cluster: &Cluster, config: &Config) -> Result<(), Response> {
     if HEALTH_CHECKS.contains(&request.path.as_str()) {
         return Ok(());
     }
-    let announced = node.config.options.announce.as_ref();
-    let own = node.cluster.peers().map(|peers| &peers.own.address);
+    let announced = config.options.announce.as_ref();
+    let own = cluster.peers().map(|peers| &peers.own.address);
     let own = own.or(announced).map(Address::host);
-    let listed = node.config.options.http_hosts.iter().map(String::as_str);
+    let listed = config.options.http_hosts.iter().map(String::as_str);
     site::check(request, "node", listed.chain(own))
 }
 

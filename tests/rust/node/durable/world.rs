@@ -141,7 +141,7 @@ impl World {
     /// Like [`start`](Self::start), with options and a seed for the node.
     pub fn start_with(disks: &Disks, settings: &[(&str, &str)], seed: u64) -> World {
         let mut world = World::start_loading(disks, settings, seed);
-        world.run_until(|world| !world.node.app().is_loading());
+        world.run_until(|world| !world.node.app().engine.is_loading());
         world
     }
 
@@ -162,7 +162,7 @@ impl World {
         most: Duration,
     ) -> World {
         let mut world = World::build(Some(disks), settings, 1, most.as_nanos() as u64);
-        world.run_until(|world| !world.node.app().is_loading());
+        world.run_until(|world| !world.node.app().engine.is_loading());
         world
     }
 

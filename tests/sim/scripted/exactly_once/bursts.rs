@@ -187,6 +187,7 @@ fn a_burst_stays_in_one_shard_if_a_write_has_several_keys_or_keys_are_moving() {
         world
             .node(1)
             .unwrap()
+            .engine
             .owners()
             .layout()
             .is_some_and(|it| !it.moves.is_empty())

@@ -6,10 +6,11 @@
 //! | `s` | WAITAOF | also syncs its log, whatever its `--sync` is; without a log it answers 0 |
 //! | `q` | WAITAOF that needs no replica | starts no sync: it answers 0 unless it has `--sync always` |
 
-use crate::node::Node;
+use crate::node::Engine;
 use crate::node::clients::answer;
 use crate::node::clients::written::Copies;
 use crate::node::context::Context;
+use crate::node::peers::Cluster;
 use crate::node::peers::frames::{self, Request, Response};
 use crate::node::peers::waits::AppliedRequest;
 use crate::reactor::timer::Nanos;
@@ -42,12 +43,12 @@ pub fn receive(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>) {
     let needs_sync = match request.args.get(3) {
         Some(b"a") => Some(false),
         Some(b"s") if !ctx.node.engine.log.is_none() => Some(true),
-        Some(b"q") if syncs_always(ctx.node) => Some(true),
+        Some(b"q") if syncs_always(&ctx.node.engine, &ctx.node.config) => Some(true),
         _ => None,
     };
     let (Some(shard), Some(index), Some(needs_sync)) = (shard, number(2), needs_sync) else {
         return answer::respond(
-            ctx.node,
+            &mut ctx.node.cluster,
             ctx.conn,
             request.head.id,
             Response::Reply(NO_COPY),
@@ -65,8 +66,8 @@ pub fn receive(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>) {
 }
 
 /// At the end of a turn: answers the requests whose entries are applied, and synced if necessary.
-pub fn flush(node: &mut Node, now: Nanos) {
-    let Some(peers) = node.cluster.peers_mut() else {
+pub fn flush(engine: &mut Engine, cluster: &mut Cluster, now: Nanos) {
+    let Some(peers) = cluster.peers_mut() else {
         return;
     };
     let waits = &mut peers.waits;
@@ -75,7 +76,7 @@ pub fn flush(node: &mut Node, now: Nanos) {
     };
     waits.unapplied.retain(|&shard, by_index| {
         // Raft passes an entry to a follower's store only after its log has it.
-        let applied = node.engine.keyspace.applied(shard);
+        let applied = engine.keyspace.applied(shard);
         while let Some(first) = by_index.first_entry().filter(|it| *it.key() <= applied) {
             for request in first.remove() {
                 match request.needs_sync {
@@ -89,14 +90,14 @@ pub fn flush(node: &mut Node, now: Nanos) {
         }
         !by_index.is_empty()
     });
-    while let Some(request) = (waits.unsynced).pop_front_if(|it| node.engine.is_durable(it.since)) {
+    while let Some(request) = (waits.unsynced).pop_front_if(|it| engine.is_durable(it.since)) {
         confirm(request);
     }
 }
 
 /// At every tick: drops the requests for which no leader waits any more.
-pub fn tick(node: &mut Node, now: Nanos) {
-    let Some(peers) = node.cluster.peers_mut() else {
+pub fn tick(cluster: &mut Cluster, now: Nanos) {
+    let Some(peers) = cluster.peers_mut() else {
         return;
     };
     let is_awaited = |it: &AppliedRequest| now < it.since + WAIT_NANOS_MAX;

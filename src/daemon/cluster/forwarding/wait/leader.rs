@@ -10,12 +10,13 @@ use std::time::Duration;
 use crate::cluster::forwarding::scatter_gather;
 use crate::command::id::CommandId;
 use crate::command::table;
-use crate::node::Node;
 use crate::node::clients::answer;
 use crate::node::clients::written::Copies;
 use crate::node::context::{Context, Flow};
+use crate::node::peers::Cluster;
 use crate::node::peers::frames::{self, Head, Response};
 use crate::node::peers::waits::{AwaitedEntries, Confirmation, CopyCount, ShardWait};
+use crate::node::{Config, Engine, Node};
 use crate::order::outcome::Outcome;
 use crate::reactor::app::Cx;
 use crate::reactor::net::Net;
@@ -52,20 +53,22 @@ pub fn serve(
         term: args.get(length).and_then(parse_u64),
         until: wanted.until(ctx.net.now()),
     };
-    begin(ctx.node, ctx.net, wait);
+    begin(&ctx.node.engine, &mut ctx.node.cluster, ctx.net, wait);
     Flow::Pending
 }
 
 /// Begins to count in a shard that this node leads.
-pub(super) fn begin(node: &mut Node, net: &mut Net<'_, Node>, wait: ShardWait) {
-    let peers = node
-        .cluster
-        .peers_mut()
-        .expect("only a cluster has followers");
+pub(super) fn begin(
+    engine: &Engine,
+    cluster: &mut Cluster,
+    net: &mut Net<'_, Node>,
+    wait: ShardWait,
+) {
+    let peers = cluster.peers_mut().expect("only a cluster has followers");
     let id = peers.broadcast.next_id();
     let count = CopyCount {
         wait,
-        term: node.engine.keyspace.term(wait.ticket.shard),
+        term: engine.keyspace.term(wait.ticket.shard),
         since: net.now(),
         entries: AwaitedEntries::Unknown,
         logged_at: None,
@@ -101,7 +104,7 @@ fn check(cx: &mut Cx<'_, Node>, id: u64) -> Option<Duration> {
     let wait = count.wait;
     let shard = wait.ticket.shard;
     let is_awaited = match wait.part {
-        Some(_) => is_pending(cx.app, &wait.ticket),
+        Some(_) => is_pending(&cx.app.clients, &wait.ticket),
         None => cx.app.clients.get(wait.ticket.conn).is_some(),
     };
     // A write that only an earlier leader has acknowledged may be lost.
@@ -119,8 +122,8 @@ fn check(cx: &mut Cx<'_, Node>, id: u64) -> Option<Duration> {
     let mut copies = wait.wanted.none();
     let mut expects_answers = true;
     if let Some(index) = last_index(cx, &mut count) {
-        expects_answers = ask_followers(cx.app, id, &mut count, index);
-        copies = known_copies(now, cx.app, &mut count, index);
+        expects_answers = ask_followers(&cx.app.engine, &mut cx.app.cluster, id, &mut count, index);
+        copies = known_copies(now, &mut cx.app.engine, &cx.app.config, &mut count, index);
     }
     let is_early =
         wait.wanted.replicas == 0 && expects_answers && now < count.since + QUERY_NANOS_MAX;
@@ -160,13 +163,16 @@ fn last_index(cx: &mut Cx<'_, Node>, count: &mut CopyCount) -> Option<u64> {
 }
 
 /// Asks the voters that lack the request. Returns true if one has logged the entry, and has not answered yet.
-fn ask_followers(node: &mut Node, id: u64, count: &mut CopyCount, index: u64) -> bool {
+fn ask_followers(
+    engine: &Engine,
+    cluster: &mut Cluster,
+    id: u64,
+    count: &mut CopyCount,
+    index: u64,
+) -> bool {
     let ShardWait { ticket, wanted, .. } = count.wait;
-    let shard = node.engine.keyspace.shard(ticket.shard);
-    let peers = node
-        .cluster
-        .peers_mut()
-        .expect("only a cluster has followers");
+    let shard = engine.keyspace.shard(ticket.shard);
+    let peers = cluster.peers_mut().expect("only a cluster has followers");
     let mut expects_answers = false;
     for replica in shard.followers() {
         let member = ReplicaId(replica.replica).node();
@@ -190,17 +196,23 @@ fn ask_followers(node: &mut Node, id: u64, count: &mut CopyCount, index: u64) ->
 }
 
 /// The copies of the entry with this index so far. Starts the leader's sync if the client wants it.
-fn known_copies(now: Nanos, node: &mut Node, count: &mut CopyCount, index: u64) -> Copies {
-    let shard = node.engine.keyspace.shard(count.wait.ticket.shard);
+fn known_copies(
+    now: Nanos,
+    engine: &mut Engine,
+    config: &Config,
+    count: &mut CopyCount,
+    index: u64,
+) -> Copies {
+    let shard = engine.keyspace.shard(count.wait.ticket.shard);
     // Before its commit here, a follower may have another leader's entry with this index.
     let is_committed = shard.hard_state().commit >= index;
     let is_copy = |it: &&Confirmation| is_committed && **it == Confirmation::Received(true);
-    if shard.persisted_index() >= index && !node.engine.log.is_none() {
+    if shard.persisted_index() >= index && !engine.log.is_none() {
         count.logged_at.get_or_insert(now);
     }
     let is_synced = |is_wanted: bool| {
         (count.logged_at)
-            .is_some_and(|at| syncs_always(node) || is_wanted && node.engine.is_durable(at))
+            .is_some_and(|at| syncs_always(engine, config) || is_wanted && engine.is_durable(at))
     };
     Copies {
         local: count.wait.wanted.local.map(is_synced),
@@ -214,7 +226,9 @@ fn finish(cx: &mut Cx<'_, Node>, wait: &ShardWait, copies: Copies) {
     let Some(part) = wait.part else {
         return answer::answer(cx.app, &mut cx.net, &wait.ticket, 1, reply, Vec::new());
     };
-    if let Some((ticket, outcome, merged)) = scatter_gather::on_reply(cx.app, part, reply) {
+    if let Some((ticket, outcome, merged)) =
+        scatter_gather::on_reply(&mut cx.app.cluster, part, reply)
+    {
         on_gathered(cx, &ticket, outcome, &merged);
     }
 }
@@ -222,9 +236,14 @@ fn finish(cx: &mut Cx<'_, Node>, wait: &ShardWait, copies: Copies) {
 /// Leaves a wait to the next leader.
 fn pass_on(cx: &mut Cx<'_, Node>, wait: &ShardWait) {
     if wait.part.is_some() {
-        return forward_part(cx.net.now(), cx.app, wait);
+        return forward_part(cx.net.now(), &mut cx.app.clients, &mut cx.app.cluster, wait);
     }
     let leader = cx.app.engine.keyspace.leader(wait.ticket.shard);
     let response = Response::NotLeader(leader.unwrap_or(0));
-    answer::respond(cx.app, wait.ticket.conn, wait.ticket.number, response);
+    answer::respond(
+        &mut cx.app.cluster,
+        wait.ticket.conn,
+        wait.ticket.number,
+        response,
+    );
 }

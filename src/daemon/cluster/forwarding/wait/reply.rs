@@ -2,6 +2,7 @@
 
 use crate::cluster::forwarding::forward;
 use crate::node::Node;
+use crate::node::clients::client::Clients;
 use crate::node::clients::ticket::Ticket;
 use crate::node::clients::written::Copies;
 use crate::node::peers::merge;
@@ -14,18 +15,18 @@ use crate::wire::reply::encoded;
 use super::writes::known_term;
 
 /// Whether the WAIT of a client has no reply yet.
-pub(super) fn is_pending(node: &Node, ticket: &Ticket) -> bool {
-    let wait = node.clients.get(ticket.conn).and_then(|it| it.pending.wait);
+pub(super) fn is_pending(clients: &Clients, ticket: &Ticket) -> bool {
+    let wait = clients.get(ticket.conn).and_then(|it| it.pending.wait);
     wait.is_some_and(|it| it.number == ticket.number)
 }
 
 /// Ends the WAIT of a client if it is pending. Returns its ticket, with the client's format.
 pub(super) fn take_pending(
-    node: &mut Node,
+    clients: &mut Clients,
     net: &mut Net<'_, Node>,
     ticket: &Ticket,
 ) -> Option<Ticket> {
-    let client = node.clients.get_mut(ticket.conn)?;
+    let client = clients.get_mut(ticket.conn)?;
     let wait = (client.pending.wait).take_if(|it| it.number == ticket.number)?;
     if let Some(timer) = client.written.as_mut().and_then(|it| it.timer.take()) {
         net.cancel(timer);
@@ -37,7 +38,7 @@ pub(super) fn take_pending(
 pub fn on_gathered(cx: &mut Cx<'_, Node>, ticket: &Ticket, outcome: Outcome, least: &[u8]) {
     let least = merge::decode(least);
     if let Value::Error(text) = &least {
-        if let Some(wait) = take_pending(cx.app, &mut cx.net, ticket) {
+        if let Some(wait) = take_pending(&mut cx.app.clients, &mut cx.net, ticket) {
             let error = encoded(wait.format, |it| it.error_bytes(text));
             forward::deliver(cx, &wait, (outcome, &error));
         }
@@ -53,7 +54,7 @@ pub fn on_gathered(cx: &mut Cx<'_, Node>, ticket: &Ticket, outcome: Outcome, lea
 
 /// Sends a client the reply to its WAIT, unless that has ended.
 pub(super) fn deliver(cx: &mut Cx<'_, Node>, ticket: &Ticket, copies: Copies) {
-    let Some(wait) = take_pending(cx.app, &mut cx.net, ticket) else {
+    let Some(wait) = take_pending(&mut cx.app.clients, &mut cx.net, ticket) else {
         return;
     };
     let written = cx
@@ -61,7 +62,8 @@ pub(super) fn deliver(cx: &mut Cx<'_, Node>, ticket: &Ticket, copies: Copies) {
         .clients
         .get(wait.conn)
         .and_then(|it| it.written.as_ref());
-    let changed = written.map(|it| it.changed_terms(|shard| known_term(cx.app, shard)));
+    let changed = written
+        .map(|it| it.changed_terms(|shard| known_term(&cx.app.engine, &cx.app.cluster, shard)));
     let client = cx.app.clients.get_mut(wait.conn);
     let written = client.and_then(|it| it.written.as_mut());
     let copies = written.map_or(copies, |it| {

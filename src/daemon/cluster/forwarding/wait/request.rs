@@ -5,11 +5,12 @@ use std::time::Duration;
 use crate::cluster::forwarding::forward;
 use crate::command::table;
 use crate::config::Sync;
-use crate::node::Node;
+use crate::node::clients::client::Clients;
 use crate::node::clients::written::Copies;
-use crate::node::peers::frames;
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
 use crate::node::peers::waits::ShardWait;
+use crate::node::peers::{Cluster, frames};
+use crate::node::{Config, Engine};
 use crate::reactor::timer::Nanos;
 use crate::wire::number::parse_i64;
 use crate::wire::reply::ReplyFormat;
@@ -78,12 +79,17 @@ impl Wanted {
     }
 }
 
-pub(super) fn syncs_always(node: &Node) -> bool {
-    node.config.options.sync == Sync::Always && !node.engine.log.is_none()
+pub(super) fn syncs_always(engine: &Engine, config: &Config) -> bool {
+    config.options.sync == Sync::Always && !engine.log.is_none()
 }
 
 /// Sends the part of a wait to the leader of its shard.
-pub(super) fn forward_part(now: Nanos, node: &mut Node, wait: &ShardWait) {
+pub(super) fn forward_part(
+    now: Nanos,
+    clients: &mut Clients,
+    cluster: &mut Cluster,
+    wait: &ShardWait,
+) {
     let (token, part) = wait.part.expect("a client of this node waits");
     let ms = wait.until.saturating_sub(now).div_ceil(MILLISECOND).max(1);
     let mut numbers = Vec::from_iter(wait.wanted.local.map(u64::from));
@@ -95,5 +101,5 @@ pub(super) fn forward_part(now: Nanos, node: &mut Node, wait: &ShardWait) {
     }
     let reply_to = ReplyTo::Part(token, part);
     let request = ForwardedRequest::new(reply_to, 0, ReplyFormat::Resp2, 0, args.args());
-    forward::send(node, now, wait.ticket.shard, false, request);
+    forward::send(clients, cluster, now, wait.ticket.shard, false, request);
 }

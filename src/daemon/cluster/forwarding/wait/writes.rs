@@ -4,9 +4,10 @@ use crate::command::loan::Claim;
 use crate::command::ranges::MAIN;
 use crate::command::route::Reach;
 use crate::exec::unit::Unit;
-use crate::node::Node;
+use crate::node::Engine;
 use crate::node::clients::written::Written;
 use crate::node::context::Context;
+use crate::node::peers::Cluster;
 use crate::topology::map::NodeId;
 
 /// The writes of the present client.
@@ -27,7 +28,8 @@ pub fn of_client<'c>(ctx: &'c mut Context<'_, '_, '_>) -> &'c mut Written {
 /// Notes that the present client may write to a shard.
 #[inline]
 pub fn note(ctx: &mut Context<'_, '_, '_>, shard: u16) {
-    let term = (ctx.request.acks_on_leader).then(|| known_term(ctx.node, shard));
+    let term = (ctx.request.acks_on_leader)
+        .then(|| known_term(&ctx.node.engine, &ctx.node.cluster, shard));
     of_client(ctx).add(shard, term);
 }
 
@@ -44,10 +46,10 @@ pub fn note_borrowing(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) {
 }
 
 /// The latest term of a shard that this node knows of, with or without a replica.
-pub(super) fn known_term(node: &Node, shard: u16) -> u64 {
-    let leaders = node.cluster.peers().into_iter().map(|it| &it.leaders.terms);
+pub(super) fn known_term(engine: &Engine, cluster: &Cluster, shard: u16) -> u64 {
+    let leaders = cluster.peers().into_iter().map(|it| &it.leaders.terms);
     let announced = leaders.flat_map(|it| it.range((shard, 0)..=(shard, NodeId::MAX)));
-    announced.fold(node.engine.keyspace.term(shard), |latest, (_, &term)| {
+    announced.fold(engine.keyspace.term(shard), |latest, (_, &term)| {
         latest.max(term)
     })
 }
