@@ -278,7 +278,7 @@ fn serve(values: Values, options: Options, args: Vec<String>) -> ! {
     });
     let hint = client_command(address, tls.as_ref());
     if let Some(loaded) = tls {
-        reactor.with(|cx| certificates::apply(cx.app, &mut cx.net, loaded));
+        reactor.with(|cx| certificates::apply(&mut cx.app.lifecycle, &mut cx.net, loaded));
     }
     if let Some(socket) = &unix_socket {
         listen_unix(&mut reactor, socket);
@@ -425,7 +425,7 @@ fn listen_http(reactor: &mut Reactor<MioBackend, Node>, addr: SocketAddr, is_cho
 /// Notifies systemd once the start can no longer fail: the data are loaded, and are no copy of those of a running
 /// member. Without systemd, this has no effect.
 fn notify_when_ready(cx: &mut Cx<'_, Node>) {
-    let may_be_copy = cx.app.peers.as_ref().is_some_and(|it| it.own.may_be_copy);
+    let may_be_copy = cx.app.cluster.peers().is_some_and(|it| it.own.may_be_copy);
     if cx.app.engine.is_loading() || may_be_copy {
         cx.net.call_later(LOADING_INTERVAL, notify_when_ready);
     } else if cx.app.fatal().is_none() {

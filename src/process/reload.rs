@@ -199,7 +199,7 @@ fn reload_certificates(remote: &Remote<Node>) -> bool {
             remote.call(move |cx| {
                 // CONFIG SET may have named other files while these were read.
                 if cx.app.config.options.tls.as_ref() == Some(&files) {
-                    certificates::apply(cx.app, &mut cx.net, loaded);
+                    certificates::apply(&mut cx.app.lifecycle, &mut cx.net, loaded);
                     log::info!("using the certificate {}", files.certificate.display());
                 }
             });

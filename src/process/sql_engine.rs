@@ -165,7 +165,7 @@ struct Launch {
 
 /// Starts the engine as soon as the secrets of the cluster are known.
 fn start_when_ready(cx: &mut Cx<'_, Node>, launch: Arc<Launch>) {
-    let peers = cx.app.peers.as_ref();
+    let peers = cx.app.cluster.peers();
     let has_map = !cx.app.is_clustered() || peers.is_some_and(|peers| peers.map.is_some());
     if cx.app.engine.is_loading() || !has_map {
         let again = move |cx: &mut Cx<'_, Node>| start_when_ready(cx, launch);

@@ -162,7 +162,7 @@ impl Invariants {
     }
 
     fn check_node_number(&mut self, world: &World, node: usize) {
-        let place = world.node(node).and_then(Node::place);
+        let place = world.node(node).and_then(|it| it.cluster.place());
         let Some((_, number)) = place.filter(|(_, number)| *number > 0) else {
             return;
         };
@@ -195,7 +195,7 @@ impl Invariants {
     /// Checks that a replica has every entry that it had applied before.
     fn check_entries(&mut self, world: &World, node: usize, status: &ReplicaStatus<'_>) {
         let plan = world.plan();
-        let is_loading = world.node(node).is_some_and(Node::is_loading);
+        let is_loading = world.node(node).is_some_and(|it| it.engine.is_loading());
         if plan.is_standalone && is_loading {
             return;
         }

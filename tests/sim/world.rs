@@ -451,7 +451,7 @@ impl World {
     fn join_target(&self, node: usize) -> usize {
         let map = self.map();
         let is_member = |&other: &usize| {
-            let place = self.node(other).and_then(Node::place);
+            let place = self.node(other).and_then(|it| it.cluster.place());
             place.is_some_and(|(_, number)| {
                 map.as_ref()
                     .is_some_and(|map| map.nodes.contains_key(&number))

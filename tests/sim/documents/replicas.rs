@@ -131,7 +131,7 @@ fn loaded_shards(world: &World, node: usize) -> Vec<u16> {
         .into_iter()
         .flat_map(|it| it.engine.keyspace.replicas());
     let numbers = replicas
-        .filter(|it| !it.engine.is_loading())
+        .filter(|it| !it.is_loading())
         .map(marline::shard::Shard::number);
     // A move that was reversed before its first step leaves further shards, without keys and definitions.
     let count = world.layout().map_or(world.plan().shards, |it| it.shards);

@@ -123,7 +123,7 @@ fn follower_that_has_lost_synced_data_does_not_vote_and_the_write_survives() {
         let world = play_in(it.world, &format!("start {follower}\nsleep 5 s"));
         assert_eq!(world.leader(0), None, "{loss}: a leader lacks the write");
         assert!(
-            repair::pending(world.node(follower).unwrap()).is_some(),
+            repair::pending(&world.node(follower).unwrap().cluster).is_some(),
             "{loss}"
         );
         let mut world = play_in(world, &format!("start {leader}"));
@@ -180,7 +180,7 @@ fn damaged_member_is_not_replaced_while_another_replica_of_its_shard_is_silent()
     world.run_for(Duration::from_millis(1_200));
     world.start(damaged);
     world.run_for(Duration::from_secs(3));
-    assert!(repair::pending(world.node(damaged).unwrap()).is_some());
+    assert!(repair::pending(&world.node(damaged).unwrap().cluster).is_some());
     world.resume(paused);
     world.run_until("the damaged node is a member again", |world| {
         world

@@ -705,7 +705,13 @@ fn the_late_join_of_an_earlier_process_does_not_displace_the_next_one() {
     let mut world = play_in(world, "pause 4\nsleep 4 s");
     let (now, address) = (world.net.now(), world.address(4).to_string());
     let request: [&[u8]; 4] = [b"REPL", b"JOIN", &[b'7'; 40], address.as_bytes()];
-    marline::cluster::members::membership::request(world.node_mut(1).unwrap(), now, &request);
+    let node = world.node_mut(1).unwrap();
+    marline::cluster::members::membership::request(
+        &mut node.clients,
+        &mut node.cluster,
+        now,
+        &request,
+    );
     let world = play_in(world, "sleep 1 s\nresume 4\nrebalanced within 60 s");
     assert!(world.map().unwrap().nodes.keys().eq(admitted.keys()));
 }

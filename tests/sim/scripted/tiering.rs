@@ -176,8 +176,11 @@ fn a_replaced_replica_frees_its_former_values() {
 }
 
 fn is_expanding(world: &mut World) -> bool {
-    let transfers = &world.node(1).unwrap().cluster.peers().unwrap().snapshots;
-    (transfers.outgoing.as_ref()).is_some_and(|it| it.stage == Stage::Expanding)
+    let node = world.node(1).unwrap();
+    let outgoing = node.cluster.peers().unwrap().snapshots.outgoing.as_ref();
+    outgoing.is_some_and(|it| {
+        it.stage == Stage::Reading && !node.engine.keyspace.is_snapshotting(it.shard, Taker::Saver)
+    })
 }
 
 #[test]

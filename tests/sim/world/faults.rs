@@ -299,7 +299,7 @@ impl World {
                 self.end_failed(node, "stopped: for its repair");
                 continue;
             }
-            let (repair, is_loaded) = (repair::pending(state), !state.engine.is_loading());
+            let (repair, is_loaded) = (repair::pending(&state.cluster), !state.engine.is_loading());
             let (is_waiting, address) = (repair.is_some(), Address::from(self.address(node)));
             let name = repair.and_then(|repair| repair.former_name.as_ref());
             let is_own = |it: &Member| it.address == address || Some(&it.name) == name;

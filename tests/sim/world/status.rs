@@ -106,7 +106,7 @@ impl World {
     /// Whether a running node knows of an unfinished membership change.
     pub fn is_reconfiguring(&self) -> bool {
         self.nodes().any(|node| {
-            let place = self.node(node).and_then(Node::place);
+            let place = self.node(node).and_then(|it| it.cluster.place());
             place.is_some_and(|(map, _)| map.every_placement().any(|(_, it)| it.next.is_some()))
         })
     }
@@ -157,7 +157,7 @@ impl World {
         const NOTICED_NS: u64 = 5_000_000_000;
         let now = self.net.now();
         for node in self.nodes() {
-            let place = self.node(node).and_then(Node::place);
+            let place = self.node(node).and_then(|it| it.cluster.place());
             if place.is_some_and(|(_, number)| members.contains(&number)) {
                 (self.troubles).add(Trouble::Unready(node), now, now + NOTICED_NS);
             }
@@ -187,7 +187,7 @@ impl World {
     pub fn members(&self) -> Vec<usize> {
         let map = self.map();
         let is_member = |&node: &usize| {
-            let place = self.node(node).and_then(Node::place);
+            let place = self.node(node).and_then(|it| it.cluster.place());
             let number = place.map(|(_, number)| number);
             match (&map, number) {
                 (Some(map), Some(number)) => map.nodes.contains_key(&number),

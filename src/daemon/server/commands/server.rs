@@ -322,6 +322,6 @@ pub fn shutdown(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     if let Some(script) = &mut ctx.node.waiting.script {
         script.is_killed = true;
     }
-    shutdown::stop(&ctx.node.engine, &mut ctx.node.lifecycle, ctx.net);
+    shutdown::stop(ctx.node, ctx.net);
     Flow::Close
 }
