@@ -72,13 +72,14 @@ fn main() {
         Some((first, rest)) if !first.starts_with('-') => (first.as_str(), rest),
         _ => ("node", args.as_slice()),
     };
+    // The programs that a worker starts keep the settings of the machine.
+    if command != "work" {
+        process::spare_address_space();
+        allocator::refuse_huge_pages();
+    }
     if command != "node" {
         check_variables();
         marline::testing::failpoint::set_exit(|reason, _| process::fail(EXIT_FAILURE, reason));
-    }
-    // The programs that a worker starts keep the setting of the machine.
-    if command != "work" {
-        allocator::refuse_huge_pages();
     }
     exit(match command {
         "node" => process::run(rest),

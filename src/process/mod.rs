@@ -132,7 +132,6 @@ fn print_and_exit(text: &str) -> ! {
 
 /// Runs a node with these command-line arguments until it stops.
 pub fn run(args: &[String]) -> ! {
-    spare_address_space();
     let flags = values::flags();
     let matches = renamed::parse_flags(&flags, args).unwrap_or_else(|error| {
         let error = values::flag_error(&error);
@@ -179,7 +178,7 @@ fn has_misspelt_users_variable() -> bool {
 }
 
 /// Under `ulimit -v` or `-d`, replaces the process by one whose allocators reserve nothing ahead: that would count.
-fn spare_address_space() {
+pub fn spare_address_space() {
     let is_absent = |(name, _): &(&str, &str)| std::env::var_os(name).is_none();
     let variables: Vec<_> = SPARING_VARIABLES.into_iter().filter(is_absent).collect();
     if variables.is_empty() || !Memory::limits().limits_address_space() {
