@@ -1,15 +1,44 @@
 //! Applies committed entries to the shards.
 
 use super::{AppliedEntry, Engine, Event};
+use crate::directory::spilling::GrowthLimit;
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::META;
 
 impl<T: Default + 'static> Engine<T> {
+    /// Applies the entries that a recovered log ends with.
+    pub(super) fn apply_recovered(&mut self) {
+        // They are no changes since the start.
+        let changes = std::mem::take(&mut self.changes);
+        for index in self.keyspace.take_committed() {
+            let mut growth = self.growth_limit(index);
+            while self.keyspace.shards()[index].next_committed().is_some() {
+                self.apply_entry(index, growth.as_mut());
+            }
+            self.keyspace.finish_apply(index);
+        }
+        self.changes = changes;
+    }
+
+    #[inline]
+    fn apply_entry(&mut self, index: usize, growth: Option<&mut GrowthLimit>) {
+        match growth {
+            Some(growth) => self.apply_within(growth, index),
+            None => self
+                .keyspace
+                .apply_entry(index, &mut self.changes, &mut |_, _| {}),
+        }
+    }
+
     /// Applies the committed entries of a shard, and ends the batches that wait for them.
     pub(super) fn apply_shard(&mut self, index: usize) {
         let pending = self.batches.len();
         let may_wait = self.has_value_files();
+        let mut growth = self.growth_limit(index);
         loop {
+            if growth.is_some() && self.awaits_spills(index) {
+                break;
+            }
             if may_wait && self.awaits_values(index) {
                 break;
             }
@@ -36,7 +65,7 @@ impl<T: Default + 'static> Engine<T> {
                 search.on_committed(index, self.keyspace.shards()[index].applied().index, entry);
             }
             failpoint::reach(Point::EntryCommitted);
-            self.keyspace.apply_entry(index, &mut self.changes);
+            self.apply_entry(index, growth.as_mut());
             let end = |held, outcome| self.events.push_back(Event::Finished(held, outcome));
             self.batches.on_applied(self.clock.now, index, at, end);
         }

@@ -13,10 +13,6 @@ use crate::store::cold::survey::Survey;
 use crate::store::databases::Databases;
 use crate::testing::buggify::{self, Size};
 
-/// Values of one job. A slow read delays the others.
-const JOB_VALUES_MAX: usize = 16;
-/// A job takes values until it has so many bytes. Waking a thread takes more CPU time than reading a short value.
-const JOB_BYTES: usize = 32 << 10;
 /// Values that a follower requests at once.
 const AHEAD_VALUES_MAX: usize = 1_024;
 /// The entries of a shard that may wait for values.
@@ -24,7 +20,7 @@ const BACKLOG_BYTES_MAX: usize = 4 << 20;
 
 /// Passes the cold values that the changes of an entry with this time need to `found`, until it returns false. The next
 /// chunks of a consumer are among them: a later change of the same entry may need these.
-fn for_each_value(
+pub(super) fn for_each_value(
     store: &Databases,
     changes: &[u8],
     at_ms: u64,
@@ -65,10 +61,12 @@ impl<T: Default + 'static> Engine<T> {
         requested == 0 || requested + bytes <= self.tiering.cache_bytes
     }
 
-    /// Whether a follower waits for values with so many entries that it should accept no further ones.
+    /// Whether a follower waits for values or spills with so many entries that it should accept no further ones.
     pub fn lags_behind_reads(&self, shard: u16) -> bool {
         let bytes_max = buggify::size(Size::Uncommitted, BACKLOG_BYTES_MAX);
-        self.cold_reads.of_followers.contains_key(&shard) && {
+        let waits = self.cold_reads.of_followers.contains_key(&shard)
+            || self.spills.awaiting.contains(&shard);
+        waits && {
             let replica = self.keyspace.shard(shard);
             let unapplied = replica.kept_log_bytes() - replica.applied_log_bytes();
             unapplied > bytes_max && replica.foreign_entries().next().is_some()
@@ -78,14 +76,7 @@ impl<T: Default + 'static> Engine<T> {
     /// Gives the queued values to the threads.
     pub(super) fn start_reads(&mut self) {
         while self.cold_reads.has_job() {
-            let (mut values, mut bytes) = (Vec::new(), 0);
-            while values.len() < JOB_VALUES_MAX
-                && bytes < JOB_BYTES
-                && let Some(value) = self.cold_reads.queued.pop_front()
-            {
-                bytes += value.bytes();
-                values.push(value);
-            }
+            let values = self.cold_reads.take_job();
             let number = self.cold_reads.jobs_begun;
             self.cold_reads.jobs_begun += 1;
             self.cold_reads.running.insert(number, self.clock.now);
@@ -97,8 +88,7 @@ impl<T: Default + 'static> Engine<T> {
             self.defer(Thread::Reads, read, move |engine, results| {
                 let reads = &mut engine.cold_reads;
                 for (fetched, value) in results {
-                    reads.bytes -= value.bytes();
-                    reads.count += 1;
+                    reads.on_read(&value);
                     value.insert(fetched);
                 }
                 reads.running.remove(&number);

@@ -23,10 +23,12 @@
 //! - [`log_writer`]: records on their way to the disk.
 //! - [`readers`]: the keys of shards as of one moment. [`snapshots`]: snapshots and backups.
 //! - [`marks`]: the keys that have changed since a client's mark. [`key_search`]: KEYS in slices.
+//! - [`apply_limit`]: the memory that the entries of other leaders may take.
 //! - [`eviction`]: the choice of keys to remove for lack of memory.
 //! - [`recovery`]: from the files of a data directory to shards in memory.
 
 mod apply;
+pub mod apply_limit;
 pub mod batches;
 pub mod borrowed;
 mod clock;

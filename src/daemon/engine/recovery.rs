@@ -189,7 +189,7 @@ pub(super) fn load_snapshot(
     name: &str,
     seed: HashSeed,
     progress: &Progress,
-    mut spills: Option<&mut LoadSpills>,
+    spills: Option<&mut LoadSpills>,
 ) -> Result<Recovery, Damage> {
     let mut report = |bytes, keys| {
         progress.bytes_read.fetch_add(bytes, Ordering::Relaxed);
@@ -198,8 +198,7 @@ pub(super) fn load_snapshot(
     let mut shards = Vec::new();
     let (disk, keys) = (Arc::clone(&files.disk), |id| files.secret(id));
     let keep = &mut |shard| shards.push(shard);
-    let relieve = &mut |all: &mut [Recovery]| spills.as_mut().map_or(Ok(()), |it| it.relieve(all));
-    loading::load_snapshot_with(disk, name, &keys, seed, &mut report, keep, relieve)?;
+    loading::load_snapshot_with(disk, name, &keys, seed, &mut report, keep, spills)?;
     match shards.pop() {
         Some(shard) if shards.is_empty() && shard.number() == number => Ok(shard),
         _ => {
@@ -226,8 +225,8 @@ fn replay_log(
         let bytes = record.payload.len() as u64;
         progress.bytes_read.fetch_add(bytes, Ordering::Relaxed);
     };
-    let relieve = &mut |all: &mut [Recovery]| spills.as_mut().map_or(Ok(()), |it| it.relieve(all));
-    let replayed = loading::replay_synced_log(disk, node, &keys, &mut shards, note, relieve);
+    let replayed =
+        loading::replay_synced_log(disk, node, &keys, &mut shards, note, spills.as_mut());
     let of_values = || shards.iter().find_map(Recovery::value_damage);
     let (end, saved) = replayed.map_err(|damage| of_values().unwrap_or(damage))?;
     let has_spilled = |shard: u16| {
@@ -593,7 +592,7 @@ impl<T: Default + 'static> Engine<T> {
         self.keyspace.on_persisted(record);
         let open = &mut self.record.open;
         self.keyspace.process_ready(Some(open), self.record.number);
-        self.keyspace.apply_recovered();
+        self.apply_recovered();
         self.take_layouts(0..self.keyspace.count().into());
         let took_ms = self.clock.now.saturating_sub(loading.started) / 1_000_000;
         log::info!("ready: {} keys loaded in {took_ms} ms", self.keyspace.len());

@@ -225,7 +225,7 @@ impl<T: Default + 'static> Engine<T> {
     }
 
     /// Without spills the memory fills, so a disk that has no space for one counts as full.
-    fn on_spill_failed(&mut self, shard: u16, error: &io::Error) {
+    pub(super) fn on_spill_failed(&mut self, shard: u16, error: &io::Error) {
         if is_full(error) {
             self.on_disk_full(error);
         }

@@ -152,7 +152,7 @@ impl Salvage {
             &secret,
             &mut shards,
             &mut |_, _| {},
-            &mut |_| Ok(()),
+            None,
         )?;
         loading::apply_all(&mut shards)?;
         shards.pop();

@@ -25,6 +25,7 @@ use crate::topology::map::META;
 use super::catalog_file;
 use super::files::{self, MAP};
 use super::identity::{self, Identity};
+use super::spilling::LoadSpills;
 
 /// Largest number of keys to reserve memory for at once, seven bytes each, because a file claims them.
 const RESERVED_KEYS_MAX: u64 = 64 << 20;
@@ -55,15 +56,12 @@ pub trait Loader {
     fn load_catalog(&mut self, _: Catalog) {}
 }
 
-/// Callback after shards have grown, which may spill their values.
-pub type OnGrowth<'g> = &'g mut dyn FnMut(&mut [Recovery]) -> Result<(), Damage>;
-
 /// Builds shards in memory, and passes them to `on_shard`.
 struct ShardLoader<'l> {
     shard: Recovery,
     seed: HashSeed,
     on_shard: &'l mut dyn FnMut(Recovery),
-    on_growth: OnGrowth<'l>,
+    spills: Option<&'l mut LoadSpills>,
     disk: Arc<dyn Disk>,
     keys: KeyLookup<'l>,
     /// Why the value files of the shard could not be opened or written.
@@ -94,7 +92,9 @@ impl Loader for ShardLoader<'_> {
             Some(end) => (0, self.open_values(end)),
             None => (
                 self.shard.load(entries)?,
-                (self.on_growth)(std::slice::from_mut(&mut self.shard)),
+                (self.spills.as_mut()).map_or(Ok(()), |it| {
+                    it.relieve(std::slice::from_mut(&mut self.shard))
+                }),
             ),
         };
         self.damage = result.err();
@@ -120,14 +120,13 @@ pub fn load_snapshot(
     on_progress: &mut dyn FnMut(u64, u64),
     on_shard: &mut dyn FnMut(Recovery),
 ) -> Result<Meta, Damage> {
-    let on_growth: OnGrowth<'_> = &mut |_| Ok(());
-    load_snapshot_with(disk, name, keys, seed, on_progress, on_shard, on_growth)
+    load_snapshot_with(disk, name, keys, seed, on_progress, on_shard, None)
 }
 
-/// As [`load_snapshot`], and calls `on_growth` after each block.
+/// As [`load_snapshot`], and spills after each block.
 ///
 /// # Errors
-/// Those of [`load_snapshot`], or that of `on_growth`.
+/// Those of [`load_snapshot`], or a spill fails.
 pub fn load_snapshot_with(
     disk: Arc<dyn Disk>,
     name: &str,
@@ -135,7 +134,7 @@ pub fn load_snapshot_with(
     seed: HashSeed,
     on_progress: &mut dyn FnMut(u64, u64),
     on_shard: &mut dyn FnMut(Recovery),
-    on_growth: OnGrowth<'_>,
+    spills: Option<&mut LoadSpills>,
 ) -> Result<Meta, Damage> {
     let (mut reader, meta) = SnapshotReader::open(Arc::clone(&disk), name, keys)?;
     let meta = Meta::decode(&meta).map_err(|reason| Damage::new(name, 0, reason))?;
@@ -144,7 +143,7 @@ pub fn load_snapshot_with(
         shard: Recovery::new(0, seed),
         seed,
         on_shard,
-        on_growth,
+        spills,
         disk,
         keys,
         damage: None,
@@ -249,24 +248,28 @@ pub fn replay_log(
     shards: &mut [Recovery],
     on_record: OnRecord<'_>,
 ) -> Result<End, Damage> {
-    replay_log_with(disk, keys, shards, on_record, &mut |_| Ok(()))
+    replay_log_with(disk, keys, shards, on_record, None)
 }
 
-/// As [`replay_log`], and calls `on_growth` after each record.
+/// As [`replay_log`], and spills within and after each record.
 fn replay_log_with(
     disk: &dyn Disk,
     keys: KeyLookup<'_>,
     shards: &mut [Recovery],
     on_record: OnRecord<'_>,
-    on_growth: OnGrowth<'_>,
+    mut spills: Option<&mut LoadSpills>,
 ) -> Result<End, Damage> {
     let data_shards = shards.iter().filter(|it| it.number() != META).count();
     let budget = LogBudget::of_data(0).divided(vec![usize::MAX; data_shards]);
     shards.iter_mut().for_each(|it| it.set_log_budget(budget));
-    let (mut marks, mut of_growth) = (Vec::new(), None);
+    let mut marks = Vec::new();
+    let mut of_spills = None;
     let end = replay::replay(disk, keys, &mut |record| {
         marks.clear();
         for section in section::read(record.payload)? {
+            let growth = spills
+                .as_ref()
+                .and_then(|it| it.growth_limit(shards, section.shard));
             let Some(shard) = find(shards, section.shard) else {
                 // An empty node that joined a cluster with fewer shards has logged empty sections for the others.
                 if section.base.is_none() && section.entries.is_empty() {
@@ -274,15 +277,27 @@ fn replay_log_with(
                 }
                 return Err(format!("there is no shard {}", section.shard));
             };
-            shard.replay(&section)?;
+            match spills.as_mut().zip(growth) {
+                Some((spills, mut growth)) => {
+                    shard.replay(&section, &mut |store, at_ms| {
+                        if growth.is_due(store) {
+                            growth.relieve(spills, store, at_ms);
+                        }
+                    })?;
+                    let ended = growth.error.map_or(Ok(()), |error| spills.fail(&error));
+                    ended.map_err(|damage| of_spills.insert(damage).to_string())?;
+                }
+                None => shard.replay(&section, &mut |_, _| {})?,
+            }
             let base = section.base.as_ref().map(|base| base.index);
             let last = section.entries.last().map(|last| last.index);
             marks.extend(base.max(last).map(|index| (section.shard, index)));
         }
         on_record(record, &marks);
-        on_growth(shards).map_err(|damage| of_growth.insert(damage).to_string())
+        let relieved = spills.as_mut().map_or(Ok(()), |it| it.relieve(shards));
+        relieved.map_err(|damage| of_spills.insert(damage).to_string())
     });
-    let end = end.map_err(|damage| of_growth.unwrap_or(damage))?;
+    let end = end.map_err(|damage| of_spills.unwrap_or(damage))?;
     for shard in shards {
         shard
             .check()
@@ -333,19 +348,19 @@ pub fn check_snapshots(manifest: &Manifest, shards: &mut [Recovery]) -> Result<(
 /// that the shards were loaded from.
 ///
 /// # Errors
-/// Those of [`replay_log`] and of `on_growth`, which follows each record, or synced data are missing.
+/// Those of [`replay_log`], a spill fails, or synced data are missing.
 pub fn replay_synced_log(
     disk: &dyn Disk,
     node: &str,
     keys: KeyLookup<'_>,
     shards: &mut [Recovery],
     on_record: OnRecord<'_>,
-    on_growth: OnGrowth<'_>,
+    spills: Option<&mut LoadSpills>,
 ) -> Result<(End, Snapshots), Damage> {
     let index = |shard: &Recovery| (shard.number(), shard.applied().index);
     let snapshots = shards.iter().map(index).collect();
     let manifest = Manifest::read(disk, node)?;
-    let mut end = replay_log_with(disk, keys, shards, on_record, on_growth)?;
+    let mut end = replay_log_with(disk, keys, shards, on_record, spills)?;
     // A restored or received snapshot may have a later format than the log.
     let needed = shards.iter().filter_map(|it| it.store().modules_format());
     end.version = needed.fold(end.version, u16::max);
@@ -438,8 +453,7 @@ pub fn load_shards(
     }
     let node = &identity.node;
     let on_record: OnRecord<'_> = &mut |record, _| on_progress(record.payload.len() as u64, 0);
-    let (end, snapshots) =
-        replay_synced_log(&**disk, node, keys, &mut shards, on_record, &mut |_| Ok(()))?;
+    let (end, snapshots) = replay_synced_log(&**disk, node, keys, &mut shards, on_record, None)?;
     Ok(Stored {
         identity,
         shards,

@@ -66,7 +66,7 @@ use group::Group;
 use members::Members;
 use meta::Part;
 use peer::change::check_change;
-use recovery::{Received, Recovery};
+use recovery::{AfterChange, Received, Recovery};
 use section::{HardState, RecordBuffer, STAMP_BYTES};
 use state::{AppliedState, NO_REPLICA, Ready};
 use uncommitted::Uncommitted;
@@ -446,7 +446,11 @@ impl Shard {
 
     /// Applies the [next committed entry](Self::next_committed), and passes each key and its effect to `touched`. If it
     /// was executed here, only its undo records are dropped.
-    pub fn apply_entry(&mut self, touched: &mut dyn FnMut(u8, &[u8], Effect)) {
+    pub fn apply_entry(
+        &mut self,
+        touched: &mut dyn FnMut(u8, &[u8], Effect),
+        after_change: AfterChange<'_>,
+    ) {
         let Some(entry) = self.group.committed() else {
             return;
         };
@@ -466,7 +470,7 @@ impl Shard {
                 );
                 // An earlier leader may have had a clock that was ahead.
                 let at = Stamp::committed(entry.at_ms.max(self.applied.at_ms));
-                apply_changes(&mut self.store, entry, at, touched);
+                apply_changes(&mut self.store, entry, at, touched, after_change);
             }
             Some(_) | None => {}
         }
@@ -592,6 +596,7 @@ fn apply_changes(
     entry: &section::Committed,
     at: Stamp,
     touched: &mut dyn FnMut(u8, &[u8], Effect),
+    after_change: AfterChange<'_>,
 ) {
     let source = Some(Source {
         buffer: &entry.changes,
@@ -634,6 +639,7 @@ fn apply_changes(
                 }
                 _ => store.change(&change, at, &mut touched),
             }
+            after_change(store, at.at_ms);
         }
     }
 }

@@ -35,6 +35,9 @@ use crate::store::usage_summary::UsageSummary;
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::shard_name;
 
+/// Gets the store and the time after each committed change that is applied. It may spill values.
+pub type AfterChange<'a> = &'a mut dyn FnMut(&mut Databases, u64);
+
 /// A shard that is being restored.
 pub struct Recovery {
     number: u16,
@@ -199,11 +202,16 @@ impl Recovery {
     ///
     /// # Errors
     /// The section contradicts the snapshot or an earlier section.
-    pub fn replay(&mut self, section: &Section<'_>) -> Result<(), String> {
+    pub fn replay(
+        &mut self,
+        section: &Section<'_>,
+        after_change: AfterChange<'_>,
+    ) -> Result<(), String> {
         if section.state.term > NUMBER_MAX {
             return Err(self.error("a term is out of range"));
         }
         if let Some(base) = &section.base {
+            self.apply_up_to(base.index, after_change)?;
             self.apply_base(base)?;
         }
         let is_tombstone = self.replica == NO_REPLICA;
@@ -235,7 +243,7 @@ impl Recovery {
                 self.log.last() + 1
             )));
         }
-        self.apply_up_to(commit)
+        self.apply_up_to(commit, after_change)
     }
 
     /// Replaces the log by an empty one that begins at `base`: for another replica, or after a snapshot.
@@ -243,7 +251,7 @@ impl Recovery {
     /// # Errors
     /// The contents of the store up to the base are missing.
     pub fn apply_base(&mut self, base: &Base) -> Result<(), String> {
-        self.apply_up_to(base.index)?;
+        self.apply_up_to(base.index, &mut |_, _| {})?;
         self.log.truncate_after(self.applied.index);
         // A tombstone has replaced the snapshot with its index.
         let is_removed = self.replica == NO_REPLICA && base.index == self.applied.index;
@@ -255,7 +263,7 @@ impl Recovery {
             let index = base.index;
             let missing = || self.error(&format!("the snapshot up to entry {index} is missing"));
             let changes = changes.ok_or_else(missing)?.to_vec();
-            self.apply_changes(index, &changes, base.at_ms)?;
+            self.apply_changes(index, &changes, base.at_ms, &mut |_, _| {})?;
         }
         self.replica = base.replica;
         self.log = Log::new(base.members.clone(), base.index, base.term);
@@ -305,7 +313,7 @@ impl Recovery {
     }
 
     /// Applies the entries of the log up to `index`.
-    fn apply_up_to(&mut self, index: u64) -> Result<(), String> {
+    fn apply_up_to(&mut self, index: u64, after_change: AfterChange<'_>) -> Result<(), String> {
         self.log.set_budget(self.budget);
         while let Some(entry) = self.next_entry(index) {
             let mut at_ms = self.applied.at_ms;
@@ -313,7 +321,7 @@ impl Recovery {
                 self.apply_members(&entry)?;
             } else if let Some((stamp, changes)) = section::body(&entry.data)? {
                 at_ms = at_ms.max(stamp);
-                self.apply_changes(entry.index, changes, at_ms)?;
+                self.apply_changes(entry.index, changes, at_ms, after_change)?;
             }
             self.applied = AppliedState {
                 index: entry.index,
@@ -332,7 +340,7 @@ impl Recovery {
     /// # Errors
     /// An entry is malformed.
     pub fn apply_all(&mut self) -> Result<(), String> {
-        self.apply_up_to(self.log.last())
+        self.apply_up_to(self.log.last(), &mut |_, _| {})
     }
 
     /// Applies a step that continues the store. The shard cannot take part in its group afterwards.
@@ -342,7 +350,7 @@ impl Recovery {
     pub fn apply_step(&mut self, step: &Step<'_>) -> Result<(), String> {
         self.applied.index = step.index;
         self.applied.at_ms = self.applied.at_ms.max(step.at_ms);
-        self.apply_changes(step.index, step.changes, self.applied.at_ms)
+        self.apply_changes(step.index, step.changes, self.applied.at_ms, &mut |_, _| {})
     }
 
     /// The next entry up to `index` that is complete and not applied.
@@ -360,7 +368,13 @@ impl Recovery {
     }
 
     /// Applies the changes of entry `index`.
-    fn apply_changes(&mut self, index: u64, mut changes: &[u8], at_ms: u64) -> Result<(), String> {
+    fn apply_changes(
+        &mut self,
+        index: u64,
+        mut changes: &[u8],
+        at_ms: u64,
+        after_change: AfterChange<'_>,
+    ) -> Result<(), String> {
         while !changes.is_empty() {
             let (change, used) = encode::decode(changes)
                 .map_err(|error| self.error(&format!("entry {index}: {error}")))?;
@@ -369,6 +383,7 @@ impl Recovery {
             if !matches!(change, Change::One(_)) {
                 drop(self.store.take_deferred_free());
             }
+            after_change(&mut self.store, at_ms);
             changes = &changes[used..];
         }
         Ok(())
@@ -571,7 +586,9 @@ mod tests {
 
     fn restore(sections: &[Section<'_>]) -> Result<(), String> {
         let mut recovery = Recovery::new(0, HashSeed(1, 2));
-        sections.iter().try_for_each(|it| recovery.replay(it))?;
+        sections
+            .iter()
+            .try_for_each(|it| recovery.replay(it, &mut |_, _| {}))?;
         recovery.check()?;
         let mut shard = recovery.finish();
         shard.process_ready(None, 1);
@@ -601,7 +618,7 @@ mod tests {
         recovery.begin_load(&part, 0);
         let mut before = section(2, &[(85, 2, b""), (86, 2, b""), (87, 2, b"")]);
         before.state.commit = 87;
-        assert_eq!(recovery.replay(&before), Ok(()));
+        assert_eq!(recovery.replay(&before, &mut |_, _| {}), Ok(()));
         let shard = recovery.finish();
         assert_eq!((shard.last_index(), shard.hard_state().commit), (84, 84));
     }
@@ -651,11 +668,20 @@ mod tests {
         recovery.begin_load(&part, 0);
         let replaced = [(8, 4, &b""[..]), (9, 4, b""), (10, 4, b"")];
         for entry in replaced {
-            assert_eq!(recovery.replay(&section(4, &[entry])), Ok(()));
+            assert_eq!(
+                recovery.replay(&section(4, &[entry]), &mut |_, _| {}),
+                Ok(())
+            );
         }
-        assert_eq!(recovery.replay(&section(5, &[(8, 5, b"")])), Ok(()));
+        assert_eq!(
+            recovery.replay(&section(5, &[(8, 5, b"")]), &mut |_, _| {}),
+            Ok(())
+        );
         assert_eq!(recovery.last_index(), 8);
-        assert_eq!(recovery.replay(&section(5, &[(9, 5, b"")])), Ok(()));
+        assert_eq!(
+            recovery.replay(&section(5, &[(9, 5, b"")]), &mut |_, _| {}),
+            Ok(())
+        );
         assert_eq!(recovery.last_index(), 9);
     }
 
@@ -666,7 +692,7 @@ mod tests {
         let mut recovery = Recovery::new(0, HashSeed(1, 2));
         recovery.begin_load(&part, 0);
         let beyond = section(1, &[(NUMBER_MAX + 1, 1, b"")]);
-        assert!(recovery.replay(&beyond).is_err());
+        assert!(recovery.replay(&beyond, &mut |_, _| {}).is_err());
         let late = (NUMBER_MAX + 1).to_le_bytes();
         let error = restore(&[section(1, &[(1, 1, &late)])]).expect_err("too late");
         assert!(error.contains("timestamp"), "{error}");

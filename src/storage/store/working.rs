@@ -70,6 +70,19 @@ pub fn ask(bytes: usize) -> Result<(), &'static str> {
     }
 }
 
+/// As [`ask`], for a command that has `taken` so many bytes in earlier steps, each of which may have been small.
+///
+/// # Errors
+/// The process cannot spare them.
+pub fn ask_further(bytes: usize, taken: usize) -> Result<(), &'static str> {
+    // Nothing is measured during the command, and the allocator rounds up by as much as a quarter.
+    let uncounted = taken / 4;
+    match taken + bytes <= UNCHECKED_BYTES_MAX || account::can_spare(bytes + uncounted) {
+        true => Ok(()),
+        false => Err(refuse(bytes + uncounted)),
+    }
+}
+
 /// Records that the present command lacks so many further bytes, and returns its error.
 #[cold]
 pub fn refuse(bytes: usize) -> &'static str {

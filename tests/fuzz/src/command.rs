@@ -113,7 +113,7 @@ fn execute(
         keyspace.propose(index);
     }
     keyspace.process_ready(None, 1);
-    keyspace.apply_recovered();
+    keyspace.apply_committed();
     assert!(
         !keyspace.shards().iter().any(Shard::has_uncommitted),
         "an entry was not committed"

@@ -138,7 +138,7 @@ fn check_recovered(recovery: Recovery) {
         shard.process_ready(Some(&mut Vec::new()), 2);
         let mut applied = 0;
         while shard.next_committed().is_some() {
-            shard.apply_entry(&mut |_, _, _| {});
+            shard.apply_entry(&mut |_, _, _| {}, &mut |_, _| {});
             applied += 1;
         }
         assert!(turn == 0 || applied == 1, "the new change is applied");

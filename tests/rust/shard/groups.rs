@@ -202,7 +202,7 @@ impl World {
             one.number += 1;
         }
         while one.shard.next_committed().is_some() {
-            one.shard.apply_entry(&mut |_, _, _| {});
+            one.shard.apply_entry(&mut |_, _, _| {}, &mut |_, _| {});
         }
         one.shard.advance_expiry();
         one.shard.announce(one.shard.applied().index);
@@ -301,7 +301,7 @@ impl World {
         };
         for record in &one.log {
             for section in section::read(record).unwrap() {
-                recovery.replay(&section).unwrap();
+                recovery.replay(&section, &mut |_, _| {}).unwrap();
             }
         }
         recovery.check().unwrap();

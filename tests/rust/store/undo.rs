@@ -143,7 +143,7 @@ pub(super) fn commit(keyspace: &mut Keyspace) -> Vec<u8> {
     keyspace.begin_write();
     keyspace.on_persisted(1);
     keyspace.process_ready(Some(&mut record), 2);
-    keyspace.apply_recovered();
+    keyspace.apply_committed();
     record
 }
 
@@ -211,7 +211,7 @@ pub(super) fn play_beside(
         }
         commit(&mut reference);
         for section in section::read(&commit(&mut leader)).unwrap() {
-            follower.replay(&section).unwrap();
+            follower.replay(&section, &mut |_, _| {}).unwrap();
         }
         assert_eq!(leader.shard(0).store().undo_records(), 0, "seed {seed}");
         assert_eq!(

@@ -176,6 +176,63 @@ fn ten_times_the_memory_stays_within_it_also_in_a_start_and_a_transfer() {
     check(&mut world, 3, 0..KEYS);
 }
 
+/// Runs until a node has appended to these keys, and returns the most memory that its keys have taken meanwhile.
+fn peak_until_appended(world: &mut World, node: usize, numbers: &Range<usize>) -> usize {
+    let last = format!("key{}", numbers.end - 1);
+    let mut peak = 0;
+    world.run_until("the node has applied the appends", |world| {
+        peak = peak.max(memory(world, node));
+        let keyspace = &world.node(node).unwrap().engine.keyspace;
+        let stored = keyspace.lookup(0, last.as_bytes(), 0);
+        stored.is_some_and(|it| it.value_len() > VALUE_BYTES)
+    });
+    peak
+}
+
+fn check_appended(world: &mut World, node: usize, numbers: Range<usize>) {
+    let replies = pipeline(
+        world,
+        node,
+        numbers.clone().map(|it| format!("GET key{it}")),
+    );
+    for (number, reply) in numbers.zip(replies) {
+        assert_eq!(reply, value(number) + "!", "key{number}");
+    }
+}
+
+#[test]
+fn a_follower_spills_within_an_entry_that_loads_three_times_its_memory() {
+    let mut world = tiered(plan(3), 10 << 20);
+    fill(&mut world, 0..KEYS);
+    world.run_for(SECOND);
+    let numbers = 0..900;
+    let client = world.connect(1);
+    let script = "for at = 0, 899 do redis.call('APPEND', 'key' .. at, '!') end";
+    world.send(client, &format!("EVAL \"{script}\" 0"));
+    let peak = peak_until_appended(&mut world, 2, &numbers);
+    assert!(peak < MAXMEMORY * 5 / 4, "{peak}");
+    // The values of those spills are in no snapshot yet.
+    let mut world = play_in(world, "sleep 1 s\nrestart 2\nsleep 3 s\nreplicas are equal");
+    assert_eq!(world.request(2, "CLUSTER FAILOVER"), "OK");
+    check_appended(&mut world, 2, numbers);
+}
+
+#[test]
+fn a_follower_that_catches_up_on_short_changes_of_cold_values_stays_within_its_memory() {
+    let mut world = tiered(plan(3), 10 << 20);
+    fill(&mut world, 0..KEYS);
+    let mut world = play_in(world, "sleep 1 s\ncrash 3");
+    let numbers = 0..2_000;
+    let appends = numbers.clone().map(|it| format!("APPEND key{it} !"));
+    assert_eq!(pipeline(&mut world, 1, appends), ["1001"; 2_000]);
+    let mut world = play_in(world, "start 3");
+    let peak = peak_until_appended(&mut world, 3, &numbers);
+    assert!(peak < MAXMEMORY * 5 / 4, "{peak}");
+    let mut world = play_in(world, "sleep 3 s\nreplicas are equal");
+    assert_eq!(world.request(3, "CLUSTER FAILOVER"), "OK");
+    check_appended(&mut world, 3, numbers);
+}
+
 #[test]
 fn commands_on_declared_keys_do_not_block_a_reactor() {
     let mut world = tiered(plan(3), 10 << 20);

@@ -6,7 +6,7 @@ use std::cell::{Cell, RefCell};
 use crate::command::conditional::Condition;
 use crate::command::data::Many;
 use crate::command::op::{Action, BitFieldVerb, Effect, Event, Op, SetAnswer};
-use crate::store::cold::prefetch::{ColdValue, PinnedValues, unreadable_error};
+use crate::store::cold::prefetch::{ColdValue, PinnedValues, READ_COPIES, unreadable_error};
 use crate::store::stored_key::StoredKey;
 use crate::store::{Entry, working};
 
@@ -17,6 +17,8 @@ use super::Interpreter;
 pub(super) struct Deferred {
     /// The error for the first cold value that could not be read.
     failure: RefCell<Option<String>>,
+    /// The bytes of the cold values that were read. The store retains them until the command ends.
+    retained_bytes: Cell<usize>,
     reads: Cell<u64>,
     misses: Cell<u64>,
     /// The missed keys, if events are recorded.
@@ -126,7 +128,9 @@ impl Interpreter<'_> {
         if let Some(value) = stored.and_then(ColdValue::of) {
             let mut failure = deferred.failure.borrow_mut();
             if failure.is_none() {
-                *failure = match working::ask(value.bytes()) {
+                let taken = deferred.retained_bytes.get();
+                deferred.retained_bytes.set(taken + value.bytes());
+                *failure = match working::ask_further((1 + READ_COPIES) * value.bytes(), taken) {
                     Err(text) => Some(text.to_owned()),
                     Ok(()) => (!pinned.add_blocking(&value)).then(|| unreadable_error(key)),
                 };

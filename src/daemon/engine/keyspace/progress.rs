@@ -2,6 +2,7 @@
 
 use crate::command::ranges::MAIN;
 use crate::engine::shard_sets::PerShard;
+use crate::shard::recovery::AfterChange;
 use crate::shard::section::{self, HardState, RecordBuffer};
 use crate::shard::state::Ready;
 use crate::shard::{ProposedEntries, Shard};
@@ -208,14 +209,22 @@ impl Keyspace {
     }
 
     /// Applies the next committed entry of a shard.
-    pub fn apply_entry(&mut self, index: usize, changes: &mut KeyChanges) {
+    pub fn apply_entry(
+        &mut self,
+        index: usize,
+        changes: &mut KeyChanges,
+        after_change: AfterChange<'_>,
+    ) {
         let shard = &mut self.shards[index];
         // Only the leader reports changes.
         let is_reported = changes.recording && shard.is_leader();
         let recording = std::mem::replace(&mut changes.recording, is_reported);
         // A lookup counts only on the node that has executed its command.
         let (first, misses) = (changes.begin_fields(shard), changes.misses);
-        shard.apply_entry(&mut |db, key, effect| changes.add(db, key, effect));
+        shard.apply_entry(
+            &mut |db, key, effect| changes.add(db, key, effect),
+            after_change,
+        );
         changes.end_fields(shard, first);
         (changes.recording, changes.misses) = (recording, misses);
     }
@@ -225,11 +234,11 @@ impl Keyspace {
         self.shards[index].advance_expiry();
     }
 
-    /// Applies all committed entries: the ones that a recovered log ends with.
-    pub fn apply_recovered(&mut self) {
+    /// Applies all committed entries, in a keyspace without an engine.
+    pub fn apply_committed(&mut self) {
         for index in self.take_committed() {
             while self.shards[index].next_committed().is_some() {
-                self.apply_entry(index, &mut KeyChanges::default());
+                self.apply_entry(index, &mut KeyChanges::default(), &mut |_, _| {});
             }
             self.finish_apply(index);
         }
@@ -254,7 +263,7 @@ mod tests {
             keyspace.begin_write();
             keyspace.on_persisted(number);
             keyspace.process_ready(Some(&mut record), number + 1);
-            keyspace.apply_recovered();
+            keyspace.apply_committed();
         }
         assert!(keyspace.outboxes.is_empty());
     }

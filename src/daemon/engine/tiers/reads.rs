@@ -9,6 +9,15 @@ use crate::store::cold::prefetch::{ColdValue, PinnedValues};
 /// Jobs that have not ended: each thread finds its next one without a turn of the reactor.
 pub const READ_JOBS_MAX: usize = 2 * READ_THREADS;
 
+/// Values of one job. A slow read delays the others.
+const JOB_VALUES_MAX: usize = 16;
+/// A job takes values until it has so many bytes. Waking a thread takes more CPU time than reading a short value.
+const JOB_BYTES: usize = 32 << 10;
+/// A value of so many bytes is *long*: it has a job of its own, and does not delay the short ones.
+const LONG_BYTES_MIN: usize = 128 << 10;
+/// The long values that are read at the same time, unless it is only one. A read briefly takes a multiple of its value.
+const LONG_BYTES_MAX: usize = 4 << 20;
+
 /// The values for the next entries of a follower.
 pub(in crate::engine) struct AppliedValues {
     /// The last entry that they belong to.
@@ -19,7 +28,10 @@ pub(in crate::engine) struct AppliedValues {
 /// The reads that have not ended.
 #[derive(Default)]
 pub struct ColdReads {
-    pub(in crate::engine) queued: VecDeque<ColdValue>,
+    short: VecDeque<ColdValue>,
+    long: VecDeque<ColdValue>,
+    /// The bytes of the long values that are being read.
+    long_bytes: usize,
     /// The bytes of the values that are queued or being read.
     pub(in crate::engine) bytes: usize,
     /// By their numbers: when the running jobs have begun.
@@ -38,7 +50,10 @@ impl ColdReads {
     pub fn request(&mut self, value: &ColdValue) {
         if value.request() {
             self.bytes += value.bytes();
-            self.queued.push_back(value.clone());
+            match value.bytes() >= LONG_BYTES_MIN {
+                true => self.long.push_back(value.clone()),
+                false => self.short.push_back(value.clone()),
+            }
         }
     }
 
@@ -51,7 +66,43 @@ impl ColdReads {
     /// Whether a further job can begin.
     #[inline]
     pub(in crate::engine) fn has_job(&self) -> bool {
-        !self.queued.is_empty() && self.running.len() < READ_JOBS_MAX
+        (!self.short.is_empty() || self.may_read_long()) && self.running.len() < READ_JOBS_MAX
+    }
+
+    #[inline]
+    fn may_read_long(&self) -> bool {
+        let fits =
+            |it: &ColdValue| self.long_bytes == 0 || self.long_bytes + it.bytes() <= LONG_BYTES_MAX;
+        self.long.front().is_some_and(fits)
+    }
+
+    /// Removes the values of the job that [`has_job`](Self::has_job) has found.
+    pub(in crate::engine) fn take_job(&mut self) -> Vec<ColdValue> {
+        if self.may_read_long()
+            && let Some(value) = self.long.pop_front()
+        {
+            self.long_bytes += value.bytes();
+            return vec![value];
+        }
+        let mut values = Vec::new();
+        let mut bytes = 0;
+        while values.len() < JOB_VALUES_MAX
+            && bytes < JOB_BYTES
+            && let Some(value) = self.short.pop_front()
+        {
+            bytes += value.bytes();
+            values.push(value);
+        }
+        values
+    }
+
+    /// Counts a value whose read has ended.
+    pub(in crate::engine) fn on_read(&mut self, value: &ColdValue) {
+        self.bytes -= value.bytes();
+        self.count += 1;
+        if value.bytes() >= LONG_BYTES_MIN {
+            self.long_bytes -= value.bytes();
+        }
     }
 
     /// When the oldest running job has begun.

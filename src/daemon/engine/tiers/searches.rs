@@ -1,7 +1,8 @@
 //! The state of [spills](crate::engine::spills).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use crate::engine::apply_limit::ApplyLimit;
 use crate::reactor::timer::Nanos;
 use crate::store::cold::search::SpillSearch;
 
@@ -37,4 +38,8 @@ pub(in crate::engine) struct Spills {
     pub(in crate::engine) writing: Option<u16>,
     /// Whether the last spill that was due would have taken the space of the next snapshots.
     pub(in crate::engine) lacks_space: bool,
+    /// `None` without tiering.
+    pub(in crate::engine) apply_limit: Option<ApplyLimit>,
+    /// The shards whose next entry waits because of that limit.
+    pub(in crate::engine) awaiting: BTreeSet<u16>,
 }

@@ -9,15 +9,23 @@
 
 use super::limits::{CACHE_DIVISOR, SPILL_DIVISOR, THRESHOLD_DIVISOR};
 use crate::disk::values::file::file_bytes_max;
+use crate::engine::apply_limit::ApplyLimit;
 use crate::exec::shortage::freed_soon;
 use crate::node::Node;
 use crate::reactor::timer::Nanos;
+
+/// The entries of other leaders may exceed their room by this part of `maxmemory`.
+const SLACK_DIVISOR: usize = 16;
 
 /// At the end of each turn: continues the spills, and fits the caches to the memory. Returns true if more has to
 /// follow in the next turn.
 #[inline]
 pub fn advance(node: &mut Node, now: Nanos) -> bool {
-    (node.config.has_tiering() || node.engine.has_value_files()) && advance_spills(node, now)
+    if node.config.has_tiering() || node.engine.has_value_files() {
+        return advance_spills(node, now);
+    }
+    node.engine.set_apply_limit(None);
+    false
 }
 
 fn advance_spills(node: &mut Node, now: Nanos) -> bool {
@@ -31,23 +39,61 @@ fn advance_spills(node: &mut Node, now: Nanos) -> bool {
         node.engine.cancel_readers_in_the_way();
     }
     node.engine.spill_all_for_tests();
+    node.engine.set_apply_limit(Some(apply_limit(node)));
+    fit_caches(node);
+    let room = (node.config.cold_bytes_max()).saturating_sub(node.engine.keyspace.cold().bytes);
+    let least = node.config.options.memory.bytes_max / SPILL_DIVISOR;
+    node.engine.spill(match excess_bytes(node) {
+        0 => 0,
+        excess => excess.max(least).min(room),
+    })
+}
+
+/// The bytes by which the node is above its threshold for spills.
+fn excess_bytes(node: &Node) -> usize {
     let limit = node.config.options.memory.bytes_max;
     if limit == 0 {
-        (node.engine).set_caching(file_bytes_max() / 4, !node.memory.account.is_near_limit());
-        return node.engine.spill(0);
+        return 0;
     }
+    let excess = (node.counted_bytes() + limit / THRESHOLD_DIVISOR).saturating_sub(limit);
+    excess.max(lacking_bytes(node))
+}
+
+/// Sets the size of the caches, and whether a second read loads a value.
+pub(super) fn fit_caches(node: &mut Node) {
+    let limit = node.config.options.memory.bytes_max;
+    let can_spill_others = || {
+        node.counted_bytes() < limit && node.spill_room() > 0 && !node.engine.lacks_spill_space()
+    };
+    let may_load =
+        !node.memory.account.is_near_limit() && (excess_bytes(node) == 0 || can_spill_others());
+    let bytes = match limit {
+        0 => file_bytes_max() / 4,
+        _ => limit / CACHE_DIVISOR,
+    };
+    node.engine.set_caching(bytes, may_load);
+}
+
+/// What the entries of other leaders may take until the next turn.
+fn apply_limit(node: &Node) -> ApplyLimit {
+    let account = &node.memory.account;
+    let limit = node.config.hot_bytes_max().unwrap_or(usize::MAX);
+    // The room and twice the slack leave a quarter of the spare memory, for the buffers of reads and spills.
+    let quarter = account.spare_bytes() / 4;
+    let slack_bytes = (limit / SLACK_DIVISOR)
+        .min(quarter)
+        .max(file_bytes_max() / 64);
     let used = node.counted_bytes();
-    let excess = (used + limit / THRESHOLD_DIVISOR).saturating_sub(limit);
-    let excess = excess.max(lacking_bytes(node));
-    let may_load = !node.memory.account.is_near_limit()
-        && (excess == 0
-            || used < limit && node.spill_room() > 0 && !node.engine.lacks_spill_space());
-    node.engine.set_caching(limit / CACHE_DIVISOR, may_load);
-    let room = (node.config.cold_bytes_max()).saturating_sub(node.engine.keyspace.cold().bytes);
-    node.engine.spill(match excess {
-        0 => 0,
-        _ => excess.max(limit / SPILL_DIVISOR).min(room),
-    })
+    let room = limit.saturating_sub(used).min(quarter);
+    // Its leader admits writes up to `maxmemory`, so a replica with the same one seldom waits.
+    let is_short = used > limit.saturating_add(slack_bytes) || account.room() < 0;
+    let expects_spills =
+        node.spill_room() > 0 && !node.engine.lacks_spill_space() && excess_bytes(node) > 0;
+    ApplyLimit {
+        dataset_bytes_max: node.engine.keyspace.dataset_bytes() + room + slack_bytes,
+        slack_bytes,
+        awaits_spills: is_short && expects_spills,
+    }
 }
 
 /// The bytes that the process lacks for its margin below the hard limit, or for a long write.

@@ -79,7 +79,7 @@ pub(crate) fn wait_for_declared(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) 
     let values = survey.values;
     let is_missing =
         |it: &ColdValue| matches!(it.presence(), Presence::Absent | Presence::Requested);
-    let fits = working::is_available(missing_bytes(values.iter()));
+    let fits = working::is_available(missing_bytes(&values));
     (fits && values.iter().any(is_missing)).then(|| wait(ctx, values))
 }
 

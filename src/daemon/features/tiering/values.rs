@@ -18,6 +18,7 @@ use crate::engine::keyspace::View;
 use crate::exec::account;
 use crate::exec::missing::{Missing, UNDONE};
 use crate::features::tiering::Tiering;
+use crate::machine::allocator;
 use crate::node::clients::message::Message;
 use crate::node::clients::ticket::Requester;
 use crate::node::context::{Context, Flow};
@@ -28,7 +29,7 @@ use crate::order::outcome::Outcome;
 use crate::reactor::net::Net;
 use crate::store::cold::cache::Presence;
 use crate::store::cold::needs::Need;
-use crate::store::cold::prefetch::{ColdValue, unreadable_error};
+use crate::store::cold::prefetch::{ColdValue, READ_COPIES, unreadable_error};
 use crate::store::cold::survey::Survey;
 use crate::store::working;
 use crate::wire::request::{Args, Limits, Parser, Progress};
@@ -82,8 +83,21 @@ fn obtain(ctx: &mut Context<'_, '_, '_>, parsed: Parsed<'_, '_>, survey: Survey)
     if parsed.command.is_write() && may_wait(ctx) && spills::is_behind(ctx.node) {
         return Some(Flow::Waits(Reason::Memory(ctx.scope.only.unwrap_or(0))));
     }
-    if let Err(text) = working::ask(missing_bytes(survey.values.iter()) + survey.further_bytes) {
-        return Some(lack_memory(ctx, parsed.spec, text));
+    // No turn ends between the commands of a unit, and each may load a value.
+    if ctx.in_transaction {
+        spills::fit_caches(ctx.node);
+    }
+    // A write copies what it shares with the cache.
+    let copied = survey
+        .values
+        .iter()
+        .filter(|it| parsed.command.is_write() && it.presence() != Presence::Absent);
+    let bytes = missing_bytes(&survey.values)
+        + copied.map(ColdValue::bytes).sum::<usize>()
+        + survey.further_bytes;
+    // Even short values are refused in the end: a unit may load any number of them.
+    if ctx.node.memory.account.is_critical(bytes) && bytes > 0 || !working::is_available(bytes) {
+        return Some(lack_memory(ctx, parsed.spec, working::refuse(bytes)));
     }
     let has = |presence| survey.values.iter().any(|it| it.presence() == presence);
     let is_missing = has(Presence::Absent) || has(Presence::Requested);
@@ -153,9 +167,11 @@ fn fail(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, text: String) -> Flow
     Flow::Continue
 }
 
-pub(super) fn missing_bytes<'v>(values: impl Iterator<Item = &'v ColdValue>) -> usize {
-    let missing = values.filter(|it| it.presence() == Presence::Absent);
-    missing.map(ColdValue::bytes).sum()
+/// The memory that it takes to read those of the values that are absent from their caches.
+pub(super) fn missing_bytes(values: &[ColdValue]) -> usize {
+    let missing = values.iter().filter(|it| it.presence() == Presence::Absent);
+    let sizes = missing.map(|it| allocator::rounded(it.bytes()));
+    sizes.clone().sum::<usize>() + READ_COPIES * sizes.max().unwrap_or(0)
 }
 
 /// Whether the present request may wait before its first command. One on a shared connection is declined instead, and
@@ -182,7 +198,7 @@ fn may_undo(ctx: &Context<'_, '_, '_>) -> bool {
 /// Lets the present request wait for values. If many bytes are being read already, it waits for those first.
 pub(super) fn wait(ctx: &mut Context<'_, '_, '_>, values: Vec<ColdValue>) -> Flow {
     let requester = ctx.requester();
-    let bytes = missing_bytes(values.iter());
+    let bytes = missing_bytes(&values);
     let engine = &mut ctx.node.engine;
     let carried = ctx
         .node

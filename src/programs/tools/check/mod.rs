@@ -445,7 +445,7 @@ fn contents(store: &Databases, at_ms: u64) -> String {
 fn apply_committed(mut shard: Shard) -> Shard {
     shard.process_ready(None, 1);
     while shard.next_committed().is_some() {
-        shard.apply_entry(&mut |_, _, _| {});
+        shard.apply_entry(&mut |_, _, _| {}, &mut |_, _| {});
     }
     shard
 }

@@ -21,6 +21,9 @@ use crate::store::structures::tree::Tree;
 /// Bytes of a key that an error shows.
 const SHOWN_BYTES_MAX: usize = 128;
 
+/// The copies of a value that exist while it is read, besides the result: its block of the file, and its flat form.
+pub const READ_COPIES: usize = 2;
+
 /// The value of a key that is cold, or that of a chunk.
 #[derive(Clone)]
 pub struct ColdValue {

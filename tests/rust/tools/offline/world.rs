@@ -113,7 +113,7 @@ impl World {
             shard.on_persisted(1);
             shard.process_ready(Some(&mut Vec::new()), 2);
             while shard.next_committed().is_some() {
-                shard.apply_entry(&mut |_, _, _| {});
+                shard.apply_entry(&mut |_, _, _| {}, &mut |_, _| {});
             }
         }
     }
