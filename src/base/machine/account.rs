@@ -113,6 +113,7 @@ impl Default for Account {
 }
 
 /// The part of a limit that data cannot take.
+#[inline]
 pub fn reserve_of(bytes_max: usize) -> usize {
     (bytes_max / RESERVE_DIVISOR).max(RESERVE_BYTES_MIN.min(bytes_max / 4))
 }
@@ -132,8 +133,13 @@ impl Account {
     }
 
     /// Reads the limits of the process again if that is due. Returns whether they have changed.
+    #[inline]
     pub fn follow_limits(&mut self, now_nanos: u64) -> bool {
-        let Some(known) = self.limits.filter(|_| now_nanos >= self.limits_due) else {
+        now_nanos >= self.limits_due && self.read_limits(now_nanos)
+    }
+
+    fn read_limits(&mut self, now_nanos: u64) -> bool {
+        let Some(known) = self.limits else {
             return false;
         };
         self.limits_due = now_nanos + LIMITS_INTERVAL.as_nanos() as u64;

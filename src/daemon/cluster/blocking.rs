@@ -207,15 +207,19 @@ fn on_reply(cx: &mut Cx<'_, Node>, conn: ConnId, reply: (Outcome, &[u8])) {
 
 /// At the end of a turn: puts back elements, runs the commands that are due again, and serves clients whose keys have
 /// changed outside of a unit. Returns true if there was anything to do.
+#[inline(always)]
 pub fn advance(cx: &mut Cx<'_, Node>, handle: Handle) -> bool {
-    let blocked = &mut cx.app.waiting.blocked;
-    if !blocked.queues.has_ready()
+    let blocked = &cx.app.waiting.blocked;
+    let is_idle = !blocked.queues.has_ready()
         && blocked.due.is_empty()
         && blocked.returned.is_empty()
-        && blocked.unseen.is_empty()
-    {
-        return false;
-    }
+        && blocked.unseen.is_empty();
+    !is_idle && advance_due(cx, handle)
+}
+
+#[inline(never)]
+fn advance_due(cx: &mut Cx<'_, Node>, handle: Handle) -> bool {
+    let blocked = &mut cx.app.waiting.blocked;
     let (mut due, returned) = (
         std::mem::take(&mut blocked.due),
         std::mem::take(&mut blocked.returned),

@@ -141,6 +141,7 @@ impl<T: Default> Batches<T> {
         Some(batch)
     }
 
+    #[inline(always)]
     fn take_open(&mut self, shard: usize) -> Batch<T> {
         let (lane, held) = (self.lane(shard), self.spares.pop().unwrap_or_default());
         let batch = std::mem::replace(
@@ -237,6 +238,7 @@ impl<T: Default> Batches<T> {
 
     /// What the next batch holds that waits for this node's log only, if `is_persisted` returns true for the shard and
     /// the last index of its entries. Each batch is returned once.
+    #[inline(always)]
     pub(super) fn next_persisted(
         &mut self,
         is_persisted: impl Fn(usize, u64) -> bool,
@@ -272,6 +274,7 @@ impl<T: Default> Batches<T> {
     }
 
     /// Keeps what an ended batch has held, which is empty, for its capacity.
+    #[inline(always)]
     pub fn recycle(&mut self, held: T) {
         if self.spares.len() < SPARES_MAX {
             self.spares.push(held);

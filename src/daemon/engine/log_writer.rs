@@ -194,6 +194,7 @@ impl Log {
     }
 
     /// Gives the log the segment, the snapshots and the sync result that arrived while a job held it.
+    #[inline(always)]
     fn update_wal(&mut self) {
         let Some(wal) = &mut self.wal else { return };
         if let Some(segment) = self.space.next_segment.take() {

@@ -395,6 +395,7 @@ impl<T: Default + 'static> Engine<T> {
     }
 
     /// What the next batch holds that waits for this node's log only, if that has its entries.
+    #[inline(always)]
     pub fn next_persisted(&mut self) -> Option<&mut T> {
         let shards = self.keyspace.shards();
         self.batches

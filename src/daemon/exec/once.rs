@@ -81,7 +81,7 @@ pub fn is_referral(reply: &[u8]) -> bool {
 }
 
 /// Rejects the present request if the guard of its connection is fenced. Returns true if it did.
-#[inline]
+#[inline(always)]
 pub fn reject_late(ctx: &mut Context<'_, '_, '_>, shard: u16) -> bool {
     let is_late = ctx
         .request

@@ -13,7 +13,7 @@ const UNCOMMITTED_DIVISOR: usize = 16;
 pub(super) const COPIES: usize = 4;
 
 /// Whether so much is uncommitted that writers have to wait. While the node becomes a cluster, anything is too much.
-#[inline]
+#[inline(always)]
 pub(crate) fn is_overloaded(node: &Node) -> bool {
     let bytes = node.engine.uncommitted_bytes();
     if bytes <= buggify::size(Size::Uncommitted, UNCOMMITTED_BYTES_MIN) {

@@ -75,6 +75,7 @@ pub fn release(
 }
 
 /// Sends the replies that wait for this node's log only. They stay pending until their batch ends.
+#[inline(always)]
 pub fn acknowledge(cx: &mut Cx<'_, Node>) {
     while let Some(held) = cx.app.engine.next_persisted() {
         let (mut due, mut begin) = (Vec::new(), 0);

@@ -164,6 +164,7 @@ impl Node {
     }
 
     /// Measures the memory that keys and values do not take; `None` without `maxmemory`.
+    #[inline(always)]
     fn measure_overhead(&self, now: Nanos) -> Option<Turn> {
         let limit = &self.config.options.memory;
         if limit.bytes_max == 0 {
@@ -184,11 +185,15 @@ impl Node {
     }
 
     /// Bytes by which the node exceeds `maxmemory`, or its keys what the hard limit leaves to a cache.
-    #[inline]
+    #[inline(always)]
     pub fn excess_bytes(&self) -> usize {
-        if self.config.options.memory.bytes_max == 0 {
-            return 0;
+        match self.config.options.memory.bytes_max {
+            0 => 0,
+            _ => self.excess_over_limits(),
         }
+    }
+
+    fn excess_over_limits(&self) -> usize {
         let dataset = self.engine.keyspace.dataset_bytes();
         let fitting = self.memory.hard_limit.key_bytes_max;
         let unfitting = match fitting.map_or(0, |it| dataset.saturating_sub(it)) {

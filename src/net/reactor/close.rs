@@ -13,7 +13,9 @@ use super::timer::NEVER;
 
 impl<A: App> Turn<'_, A> {
     pub(super) fn close_terminated(&mut self) {
-        self.close_ports();
+        if !self.core.closing_ports.is_empty() {
+            self.close_ports();
+        }
         self.report_failed_attempts();
         let mut ids = std::mem::take(&mut self.core.scratch.ids);
         std::mem::swap(&mut ids, &mut self.core.terminated);
@@ -25,7 +27,9 @@ impl<A: App> Turn<'_, A> {
         if any_closed {
             self.resume_ports();
         }
-        self.remove_stopped_connectors();
+        if !self.core.stopping_connectors.is_empty() {
+            self.remove_stopped_connectors();
+        }
     }
 
     fn close_one(&mut self, id: ConnId) {

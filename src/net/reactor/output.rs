@@ -73,6 +73,7 @@ impl Output {
         self.first.bytes().len() - self.sent + self.rest.as_ref().map_or(0, |rest| rest.bytes)
     }
 
+    #[inline]
     pub(super) fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -245,6 +246,7 @@ impl BufferPool {
     }
 
     /// Empties the pool now and then: one burst would otherwise leave it full for good.
+    #[inline]
     pub(super) fn age(&mut self, now: Nanos) {
         if now.saturating_sub(self.emptied_at) >= POOL_LIFETIME {
             (self.buffers, self.bytes, self.emptied_at) = (Vec::new(), 0, now);

@@ -113,6 +113,7 @@ macro_rules! define_actions {
             /// The type that the value must have if the key exists; `None` if any will do.
             #[inline]
             #[expect(unreachable_patterns, reason = "the first ones have a type of their own")]
+            #[inline]
             pub fn value_type(&self) -> Option<ValueType> {
                 match self {
                     Action::Set(set) if set.answer == SetAnswer::OldValue => Some(ValueType::String),
@@ -141,6 +142,7 @@ macro_rules! define_actions {
             ///
             /// # Panics
             /// The operation only reads.
+            #[inline]
             pub(super) fn tag(&self) -> u8 {
                 match self {
                     Action::Set(_) => SET,

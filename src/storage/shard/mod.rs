@@ -406,6 +406,7 @@ impl Shard {
     }
 
     /// Whether [`process_ready`](Self::process_ready) has something to do.
+    #[inline]
     pub fn has_ready(&self) -> bool {
         self.group.has_ready()
     }
@@ -510,6 +511,7 @@ impl Shard {
     /// Advances the time up to which reads and sweeps may remove expired keys. To be called when all committed entries
     /// are applied. If other replicas can lead, their entries may find a key alive: then that time is the timestamp of
     /// the last applied entry.
+    #[inline]
     pub fn advance_expiry(&mut self) {
         let at_ms = if self.is_alone() {
             u64::MAX
@@ -573,6 +575,7 @@ impl Shard {
     }
 
     /// Index of the last entry of the log, applied or not.
+    #[inline]
     pub fn last_index(&self) -> u64 {
         self.group.last_index()
     }

@@ -77,6 +77,7 @@ impl Shard {
 
     /// Whether this replica has applied all entries of earlier terms. Before that, a new leader does not know what the
     /// former one has acknowledged.
+    #[inline]
     pub fn has_earlier_terms(&self) -> bool {
         self.group.has_started_alone() || self.applied.term == self.hard_state().term
     }
@@ -293,6 +294,7 @@ impl Shard {
     }
 
     /// Whether this replica leads others, and has not sent them the commit of the entry `index`.
+    #[inline]
     pub fn is_unannounced(&self, index: u64) -> bool {
         self.group.is_unannounced(index)
     }

@@ -175,6 +175,7 @@ impl RecordData {
     }
 
     /// Calls `call` with its pieces in order.
+    #[inline(always)]
     pub fn with_pieces<R>(&self, call: impl FnOnce(&[&[u8]]) -> R) -> R {
         if self.inserted.is_empty() {
             return call(&[&self.bytes]);

@@ -119,6 +119,7 @@ impl Uncommitted {
         self.closed.push(entry);
     }
 
+    #[inline(always)]
     fn begin(&mut self, at: Stamp) {
         if !self.has_open() {
             self.marks[0] = at.mark;

@@ -141,6 +141,7 @@ impl Store {
         self.tracking = tracking;
     }
 
+    #[inline(always)]
     pub(super) fn usage(&mut self, touching: bool) -> Usage {
         let (touching, random) = match self.tracking {
             Tracking::Recency => (touching, 0),

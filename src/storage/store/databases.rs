@@ -447,6 +447,7 @@ impl Databases {
     }
 
     /// The latest file format of the indexes and the values of module types that it has or has had.
+    #[inline]
     pub fn modules_format(&self) -> Option<u16> {
         self.stores.iter().filter_map(|it| it.modules_format).max()
     }

@@ -63,7 +63,7 @@ impl Interpreter<'_> {
     }
 
     /// Whether an operation needs the value of a remote key.
-    #[inline]
+    #[inline(always)]
     pub(super) fn needs_lender(&self, op: &Op<'_>) -> bool {
         self.keyspace.is_remote(op.db, op.key)
             && !needs_only_outline(

@@ -11,6 +11,7 @@ const DELAY_NANOS: Nanos = 3_000_000;
 
 impl Keyspace {
     /// Schedules the notice for the applied entries of the shard with this index.
+    #[inline(always)]
     pub(in crate::engine) fn schedule_notice(&mut self, index: usize, now: Nanos) {
         let shard = &self.shards[index];
         if !shard.is_unannounced(shard.applied().index) {

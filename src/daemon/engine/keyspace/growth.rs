@@ -35,6 +35,7 @@ impl Keyspace {
     }
 
     /// The latest committed layout of the shards with these indices, if it is later than the known one.
+    #[inline(always)]
     pub(in crate::engine) fn later_layout(
         &self,
         indices: impl Iterator<Item = usize>,

@@ -28,6 +28,7 @@ impl Keyspace {
 
     /// Shards with writes since the last batch. The caller [proposes](Self::propose) or [undoes](Self::undo_open) those
     /// of each.
+    #[inline(always)]
     pub fn close_batch(&mut self) -> PerShard<usize> {
         self.begin_unit();
         self.writes.open.take_if(|_| true).collect()
@@ -204,11 +205,13 @@ impl Keyspace {
     }
 
     /// Indices of shards with committed entries that are not applied, since the last call.
+    #[inline(always)]
     pub fn take_committed(&mut self) -> PerShard<usize> {
         self.committed.drain(..).collect()
     }
 
     /// Applies the next committed entry of a shard.
+    #[inline(always)]
     pub fn apply_entry(
         &mut self,
         index: usize,

@@ -50,6 +50,7 @@ pub struct Written {
 
 impl WriteJob {
     /// Whether it only copies a few bytes into a file that has space for them.
+    #[inline(always)]
     pub(super) fn is_small_copy(&self, wal: &Wal) -> bool {
         let bytes = self.records.iter().map(|record| record.bytes);
         let bytes: usize = bytes.sum();

@@ -43,6 +43,7 @@ impl Segments {
     }
 
     /// The same for a record of this length that was just written.
+    #[inline(always)]
     pub(super) fn note_written(&mut self, number: u64, last_indices: &[(u16, u64)], bytes: u64) {
         if self.all.back().is_none_or(|last| last.number < number) {
             self.all.push_back(Segment {

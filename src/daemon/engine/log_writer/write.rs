@@ -267,7 +267,7 @@ impl<T: Default + 'static> Engine<T> {
         if is_persisted {
             self.on_record_persisted();
         }
-        if written.is_synced {
+        if written.is_synced && self.snapshots.is_busy() {
             self.feed_snapshot();
         }
         match written.error {

@@ -48,12 +48,18 @@ const USAGE_WAIT_TICKS_MAX: u64 = 100;
 pub const USAGE_KEY_BYTES_MAX: usize = 4 << 10;
 
 /// Evicts keys if the node exceeds `maxmemory`, a limited number at a time. Returns true if more have to follow.
-#[inline]
+#[inline(always)]
 pub fn evict(node: &mut Node) -> bool {
     if node.excess_bytes() == 0 {
         (node.memory.is_exhausted, node.evictions.lacks_keys) = (false, false);
         return false;
     }
+    relieve(node)
+}
+
+/// As [`evict`], when the node exceeds a limit.
+#[inline(never)]
+fn relieve(node: &mut Node) -> bool {
     // A unit that borrows does not see the replicas.
     if node.engine.keyspace.borrowed().is_some() {
         return false;
@@ -85,8 +91,13 @@ fn tolerated_bytes(config: &Config) -> usize {
 }
 
 /// Whether a shard that this node leads must not grow, because a follower is full and has nothing to evict.
-#[inline]
+#[inline(always)]
 pub fn has_full_follower(node: &Node, shard: u16) -> bool {
+    !node.evictions.full_followers.is_empty() && reaches_limit_of_follower(node, shard)
+}
+
+#[cold]
+fn reaches_limit_of_follower(node: &Node, shard: u16) -> bool {
     let followers = &node.evictions.full_followers;
     let is_reached = |follower: &FullFollower| {
         let bytes = node.engine.keyspace.shard(shard).store().data_bytes();
@@ -95,8 +106,7 @@ pub fn has_full_follower(node: &Node, shard: u16) -> bool {
             .is_some_and(|it| it.0.epoch == follower.epoch)
             && follower.limit.is_some_and(|it| bytes >= it.0)
     };
-    !followers.is_empty()
-        && (followers.range((shard, 0)..=(shard, NodeId::MAX))).any(|it| is_reached(it.1))
+    (followers.range((shard, 0)..=(shard, NodeId::MAX))).any(|it| is_reached(it.1))
 }
 
 /// The bytes to evict. A snapshot that is being received takes memory only until it replaces a store.

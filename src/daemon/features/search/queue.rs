@@ -30,8 +30,19 @@ use crate::wire::reply::ReplyFormat;
 const OPENING_NANOS: Nanos = 10_000_000;
 
 /// Continues the indexes and the queries. Returns whether there may be messages for other nodes.
+#[inline(always)]
 pub fn advance(cx: &mut Cx<'_, Node>) -> bool {
-    upkeep::advance(cx);
+    if upkeep::is_due(&cx.app.engine, &cx.app.indexes, cx.net.now()) {
+        upkeep::advance(cx);
+    }
+    let searches = &cx.app.searches;
+    let is_idle =
+        searches.waiting.is_empty() && searches.running.is_empty() && searches.moments.is_empty();
+    !is_idle && advance_queries(cx)
+}
+
+#[inline(never)]
+fn advance_queries(cx: &mut Cx<'_, Node>) -> bool {
     let searches = &cx.app.searches;
     // A cursor may keep a moment open for long.
     let is_changing = |it: &Rc<RefCell<Moment>>| {

@@ -1,9 +1,10 @@
 //! The upkeep of indexes at the end of each turn, and their jobs on other threads.
 
+use super::indexes::Indexes;
 use super::{cursors, kept_views, parts, purge, room, surveys};
 use crate::exec::documents;
-use crate::node::Node;
 use crate::node::waits::Reason;
+use crate::node::{Engine, Node};
 use crate::reactor::app::Cx;
 use crate::reactor::backend::Background;
 use crate::reactor::net::Net;
@@ -13,20 +14,22 @@ use crate::store::indexing::upkeep::Upkeep;
 const SCAN_PAUSE_NANOS_MAX: Nanos = 1_000_000;
 const TIDY_NANOS: Nanos = 500_000_000;
 
-/// Gives captures, scans and purges their slices. It precedes the views of a turn.
-#[inline]
-pub(super) fn advance(cx: &mut Cx<'_, Node>) {
-    let (keyspace, now) = (&cx.app.engine.keyspace, cx.net.now());
-    let indexes = &cx.app.indexes;
-    let is_thorough = indexes.tidy_at <= now;
-    let has_work = is_thorough
+/// Whether [`advance`] has anything to do.
+#[inline(always)]
+pub(super) fn is_due(engine: &Engine, indexes: &Indexes, now: Nanos) -> bool {
+    let keyspace = &engine.keyspace;
+    indexes.tidy_at <= now
         || indexes.has_more_room
         || indexes.congestions > 0
         || !indexes.purges.is_empty()
-        || (0..keyspace.count()).any(|it| keyspace.shard(it).store().has_index_work());
-    if !has_work {
-        return;
-    }
+        || (0..keyspace.count()).any(|it| keyspace.shard(it).store().has_index_work())
+}
+
+/// Gives captures, scans and purges their slices. It precedes the views of a turn.
+#[inline(never)]
+pub(super) fn advance(cx: &mut Cx<'_, Node>) {
+    let now = cx.net.now();
+    let is_thorough = cx.app.indexes.tidy_at <= now;
     if is_thorough {
         cx.app.indexes.tidy_at = now + TIDY_NANOS;
         cursors::expire(&mut cx.app.indexes, &mut cx.net);

@@ -292,6 +292,7 @@ pub fn deliver_long(cx: &mut Cx<'_, Node>, ticket: &Ticket, mut reply: Vec<u8>) 
 }
 
 /// Moves what a command has replied at once, after the first `before` bytes, behind the pending replies of its client.
+#[inline(always)]
 pub fn keep_in_order(client: &mut Client, reply: &mut Reply<'_>, before: usize) {
     if reply.len() > before && client.pending.queue.next_number() < client.pending.queue.assigned()
     {

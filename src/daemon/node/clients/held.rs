@@ -94,6 +94,7 @@ pub struct Held {
 
 impl Held {
     /// Empties it for another batch.
+    #[inline(always)]
     pub fn clear(&mut self) {
         self.replies.clear();
         self.replies.shrink_to(KEPT_REPLIES_MAX);

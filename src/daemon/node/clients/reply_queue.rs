@@ -198,7 +198,7 @@ impl ReplyQueue {
     }
 
     /// As [`cork`](Self::cork), whatever the burst: `expects_more` decides.
-    #[inline]
+    #[inline(always)]
     pub fn cork_if(&mut self, expects_more: bool, out: &mut Vec<u8>) -> bool {
         if expects_more
             && self.corked.len() + out.len() <= buggify::size(Size::Corked, CORKED_BYTES_MAX)

@@ -245,10 +245,15 @@ pub fn invalidate_all_by(clients: &mut Clients, listeners: &mut Listeners, write
 }
 
 /// Sends the messages whose time has come: before replies that follow changes, and at the end of each turn.
+#[inline(always)]
 pub fn send(node: &mut Node, net: &mut Net<'_, Node>) {
-    if node.listeners.tracking.is_empty() {
-        return;
+    if !node.listeners.tracking.is_empty() {
+        send_to_all(node, net);
     }
+}
+
+#[inline(never)]
+fn send_to_all(node: &mut Node, net: &mut Net<'_, Node>) {
     limit_keys(node);
     add_broadcasts(&mut node.clients, &mut node.listeners);
     for conn in std::mem::take(&mut node.listeners.tracking.with_messages) {

@@ -169,16 +169,23 @@ pub fn deliver(ctx: &mut Context<'_, '_, '_>) {
 }
 
 /// Reports the changes that no unit has made: expired keys, and entries of an earlier leader.
+#[inline(always)]
 pub fn report_committed(node: &mut Node, net: &mut Net<'_, Node>) {
     if !node.engine.changes.keys.is_empty() {
-        collect(node, Writer::NONE);
-        deliver(&mut Context::new(
-            node,
-            net,
-            Reply::discarded(&mut Vec::new()),
-            ConnId::NONE,
-        ));
+        report_changed_keys(node, net);
     }
+}
+
+#[inline(never)]
+fn report_changed_keys(node: &mut Node, net: &mut Net<'_, Node>) {
+    collect(node, Writer::NONE);
+    let mut unread = Vec::new();
+    deliver(&mut Context::new(
+        node,
+        net,
+        Reply::discarded(&mut unread),
+        ConnId::NONE,
+    ));
 }
 
 /// Breaks the watches of all keys for which `has_changed` returns true.

@@ -261,6 +261,7 @@ impl Wal {
     }
 
     /// Returns true if no preallocated segment is ready.
+    #[inline]
     pub fn needs_preallocation(&self) -> bool {
         !self.preallocated.is_ready()
     }
@@ -279,6 +280,7 @@ impl Wal {
     }
 
     /// The bytes of all preallocated segments.
+    #[inline]
     pub fn spare_bytes(&self) -> u64 {
         self.preallocated.bytes()
     }
@@ -290,6 +292,7 @@ impl Wal {
     }
 
     /// Largest payload that the next append can take without allocating disk space.
+    #[inline]
     pub fn room(&self) -> u64 {
         let first = record::first_offset(self.key.is_some());
         let next = self.preallocated.longest().saturating_sub(first);
@@ -357,6 +360,7 @@ impl Wal {
 
     /// Writes all later records to segments of at least this version. If it is higher than before, the next append
     /// starts a segment.
+    #[inline]
     pub fn raise_version(&mut self, version: u16) {
         if version > self.version {
             (self.version, self.current) = (version, None);
@@ -559,6 +563,7 @@ impl Wal {
     }
 }
 
+#[inline]
 fn check_usable(is_broken: &AtomicBool) -> io::Result<()> {
     match is_broken.load(Ordering::Relaxed) {
         true => Err(io::Error::other("the log is broken by an earlier failure")),

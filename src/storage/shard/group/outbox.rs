@@ -52,6 +52,7 @@ impl Group {
         self.send_requested_notice();
     }
 
+    #[inline(always)]
     pub(super) fn send_requested_notice(&mut self) {
         let commit = self.raft.raft.raft_log.committed;
         if self.is_unannounced(self.requested.min(commit)) {

@@ -202,7 +202,7 @@ impl Head {
 }
 
 /// The encoding of the entry at the start of `bytes`.
-#[inline]
+#[inline(always)]
 pub(in crate::store) fn encoding(bytes: &[u8]) -> Encoding {
     encoding_of(bytes[0])
 }
