@@ -39,6 +39,8 @@ def pytest_addoption(parser):
     add("--cycles", type=int, default=25, help="crash tests: number of kills (25); power failures are a fifth of it")
     add("--encrypted", action="store_true", help="crash tests: also encrypt the data in the tests of faulty disks")
     add("--sync", default="always", choices=["always", "1s", "never"], help="crash tests: --sync of the killed node")
+    add("--trials", type=int, default=30, help="memory test: number of cases, which the seed chooses (30); 0: all")
+    add("--case", action="append", help="memory test: this case instead, such as hget; can be repeated")
 
 
 def pytest_configure(config):
@@ -127,7 +129,8 @@ def pytest_pyfunc_call(pyfuncitem):
 
 
 def fail_skip_in_ci(report):
-    if report.skipped and os.environ.get("CI"):
+    # pytest reports a known failure as a skip, although its test has run.
+    if report.skipped and not hasattr(report, "wasxfail") and os.environ.get("CI"):
         report.outcome, report.longrepr = "failed", f"a skip is a failure in CI: {report.longrepr}"
     return report
 

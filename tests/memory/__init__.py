@@ -1,0 +1,1 @@
+"""The generated memory test: no command ends a process that has the manual's memory. See README.md."""
