@@ -13,6 +13,9 @@ def known_kind(trial, failure):
     stage, line, aborts = failure.stage, trial.case.line, failure.symptom == "aborts"
     node_aborts = aborts and failure.process in ("node", "follower") and stage in ("command", "replay")
     tool_aborts = aborts and failure.process == "tool"
+    # At its budget, the balancer sometimes ends with SIGSEGV and no message.
+    crashes_full = failure.details.endswith("exit code -11") and failure.peak_bytes > 0.9 * trial.budget_mib * MEBIBYTE
+    balancer_ends = failure.process == "balancer" and (aborts or crashes_full)
     share = trial.keys * trial.value_bytes / (trial.budget_mib * MEBIBYTE)
     has_many_values = trial.shape != "large" and share > 0.25
     is_applying = trial.may_write and (failure.process == "follower" or stage == "replay")
@@ -31,8 +34,11 @@ def known_kind(trial, failure):
     if node_aborts and has_many_values and trial.shape == "cold" and re.match(r"HP?EXPIRE(AT)? ", line):
         return "expiring-fields-stay-hot"
     # The balancer reads the replies for all its clients, whatever its buffers already take.
-    if aborts and failure.process == "balancer" and trial.form == "clients":
+    if balancer_ends and trial.form == "clients":
         return "balancer-buffers-all-clients"
+    # The balancer takes many times the length of one long reply.
+    if balancer_ends and trial.form in UNITS:
+        return "balancer-copies-long-reply"
     # The tools replay the log without spills.
     if tool_aborts and stage in ("check", "export") and has_long_log:
         return "tool-replays-without-spills"
