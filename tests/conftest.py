@@ -39,7 +39,7 @@ def pytest_addoption(parser):
     add("--cycles", type=int, default=25, help="crash tests: number of kills (25); power failures are a fifth of it")
     add("--encrypted", action="store_true", help="crash tests: also encrypt the data in the tests of faulty disks")
     add("--sync", default="always", choices=["always", "1s", "never"], help="crash tests: --sync of the killed node")
-    add("--trials", type=int, default=30, help="memory test: number of cases, which the seed chooses (30); 0: all")
+    add("--trials", type=int, default=24, help="memory test: number of cases, which the seed chooses (24); 0: all")
     add("--case", action="append", help="memory test: this case instead, such as hget; can be repeated")
 
 

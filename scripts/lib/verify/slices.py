@@ -176,6 +176,14 @@ SLICES = [
         "frameworks",
         "src/storage/store/ src/daemon/engine/ src/daemon/exec/ src/daemon/features/",
     ),
+    Slice(
+        "memory",
+        4,
+        scenarios('tests/memory --seed "$SEED" --numprocesses=2 -rfEx'),
+        ("clients", "binary"),
+        ("src/storage/", "src/daemon/", "src/programs/", "src/base/machine/", "tests/memory/"),
+        fresh_seed,
+    ),
     *folder("http", 1, 2, "engine", "src/daemon/server/http/ src/daemon/node/stats/"),
     *folder("jobs", 1, 2, "engine", "src/programs/jobs/"),
     # Most of these scenarios start a control plane, which takes 500 MB.
