@@ -9,23 +9,19 @@
 //! Deliberately absent: repair. Damaged data is replaced by a backup, see `marline import`.
 
 use std::fmt::Display;
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use getopts::{Matches, Options};
 
-use super::output::print_report;
+use super::output::{print_error, print_report};
+use super::{EXIT_ERROR, EXIT_OK, EXIT_USAGE};
 use crate::directory::opening;
 use crate::disk::Disk;
 use crate::disk::encryption::{KEY_BYTES, Keyring};
 use crate::disk::header::{HEADER_BYTES, Header, Kind};
 use crate::store::damaged::DamagedKey;
 use crate::wire::quote;
-
-pub(super) const EXIT_OK: i32 = 0;
-pub(super) const EXIT_ERROR: i32 = 1;
-pub(super) const EXIT_USAGE: i32 = 2;
 
 /// Receives the lines that a tool prints.
 pub type Output<'o> = &'o mut dyn FnMut(&str);
@@ -50,39 +46,49 @@ impl Verdict {
     }
 }
 
-/// Parses the command line of `marline TOOL` and runs the tool. Both results of `body` are exit codes: after an error,
-/// its message has been printed.
+/// Why a tool ends early. The operator `?` turns any other error into `Failed`.
+pub(super) enum ToolError {
+    Usage(String),
+    Failed(String),
+}
+
+impl<E: Display> From<E> for ToolError {
+    fn from(error: E) -> ToolError {
+        ToolError::Failed(error.to_string())
+    }
+}
+
+pub(super) fn usage_error(reason: impl Display) -> ToolError {
+    ToolError::Usage(reason.to_string())
+}
+
+/// Parses the command line of `marline TOOL`, runs `body`, prints its error, and returns the exit code.
 pub(super) fn run_tool(
     tool: &'static str,
     usage: &str,
     grammar: &Options,
     args: &[String],
-    body: fn(&CommandLine) -> Result<i32, i32>,
+    body: fn(&CommandLine) -> Result<i32, ToolError>,
 ) -> i32 {
-    let matches = parse_arguments(tool, usage, grammar, args);
-    matches
-        .and_then(|matches| body(&CommandLine { matches, tool }))
-        .unwrap_or_else(|code| code)
-}
-
-/// Parses the command line of a tool.
-///
-/// # Errors
-/// The exit code: the help or an error was printed.
-pub(super) fn parse_arguments(
-    tool: &str,
-    usage: &str,
-    grammar: &Options,
-    args: &[String],
-) -> Result<Matches, i32> {
-    let matches = grammar
-        .parse(args)
-        .map_err(|error| usage_error(tool, &error))?;
-    if matches.opt_present("help") {
-        print(&grammar.usage(usage));
-        return Err(EXIT_OK);
+    let result = match grammar.parse(args) {
+        Ok(matches) if matches.opt_present("help") => {
+            print(&grammar.usage(usage));
+            Ok(EXIT_OK)
+        }
+        Ok(matches) => body(&CommandLine { matches, tool }),
+        Err(error) => Err(usage_error(error)),
+    };
+    match result {
+        Ok(code) => code,
+        Err(ToolError::Usage(reason)) => {
+            print_error(tool, &format!("{reason}\nTry: marline {tool} --help"));
+            EXIT_USAGE
+        }
+        Err(ToolError::Failed(reason)) => {
+            print_error(tool, &reason);
+            EXIT_ERROR
+        }
     }
-    Ok(matches)
 }
 
 /// The command line of a tool.
@@ -93,26 +99,21 @@ pub(super) struct CommandLine {
 
 impl CommandLine {
     /// The only argument that is not an option.
-    pub(super) fn argument(&self, name: &str) -> Result<PathBuf, i32> {
+    pub(super) fn argument(&self, name: &str) -> Result<PathBuf, ToolError> {
         match self.matches.free.as_slice() {
             [argument] => Ok(PathBuf::from(argument)),
-            _ => Err(usage_error(
-                self.tool,
-                &format!("expected one argument: {name}"),
-            )),
+            _ => Err(usage_error(format!("expected one argument: {name}"))),
         }
     }
 
     /// Opens the keyrings that are given.
-    pub(super) fn keyrings(&self) -> Result<Vec<Arc<Keyring>>, i32> {
-        let keyrings = open_keyrings(&self.matches.opt_strs("encryption-keys"));
-        keyrings.map_err(|error| self.fail(error))
+    pub(super) fn keyrings(&self) -> Result<Vec<Arc<Keyring>>, String> {
+        open_keyrings(&self.matches.opt_strs("encryption-keys"))
     }
 
-    /// Prints the error that ends the tool, and returns the exit code.
-    pub(super) fn fail(&self, error: impl Display) -> i32 {
-        print_error(self.tool, &error);
-        EXIT_ERROR
+    /// Prints a warning to stderr.
+    pub(super) fn warn(&self, text: &str) {
+        print_error(self.tool, &format!("warning: {text}"));
     }
 }
 
@@ -120,16 +121,6 @@ impl CommandLine {
 pub(super) fn open_keyrings(paths: &[impl AsRef<Path>]) -> Result<Vec<Arc<Keyring>>, String> {
     let open = |path: &Path| Ok(opening::open_keyring(path, false, 0)?.keyring);
     paths.iter().map(AsRef::as_ref).map(open).collect()
-}
-
-pub(super) fn usage_error(tool: &str, error: &dyn Display) -> i32 {
-    print_error(tool, &format!("{error}\nTry: marline {tool} --help"));
-    EXIT_USAGE
-}
-
-/// Prints to stderr. A failure is ignored: there is no other place to report it.
-pub(super) fn print_error(tool: &str, error: &dyn Display) {
-    let _ = writeln!(std::io::stderr().lock(), "marline {tool}: {error}");
 }
 
 /// Prints a line of a [report](print_report).

@@ -6,7 +6,7 @@
 use crate::date;
 use crate::directory::backup::{self, Backup};
 use crate::disk::Damage;
-use crate::tools::offline::{CommandLine, Output, Verdict, key_text, print, run_tool};
+use crate::tools::offline::{CommandLine, Output, ToolError, Verdict, key_text, print, run_tool};
 use crate::tools::options::table;
 use crate::tools::output::counted;
 use crate::tools::streams::Input;
@@ -30,10 +30,10 @@ pub fn run(args: &[String]) -> i32 {
     )
 }
 
-fn verify_file(line: &CommandLine) -> Result<i32, i32> {
+fn verify_file(line: &CommandLine) -> Result<i32, ToolError> {
     let path = line.argument("FILE")?;
     let keyrings = line.keyrings()?;
-    let input = Input::open(&path).map_err(|error| line.fail(error))?;
+    let input = Input::open(&path)?;
     let read = backup::read(
         &input.disk(),
         &input.name,

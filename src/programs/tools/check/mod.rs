@@ -19,7 +19,8 @@ use std::sync::Arc;
 
 use super::backup::verify;
 use super::offline::{
-    CommandLine, KeyStatus, Output, Verdict, damaged_key_text, key_text, print, run_tool, secret,
+    CommandLine, KeyStatus, Output, ToolError, Verdict, damaged_key_text, key_text, print,
+    run_tool, secret,
 };
 use super::options::table;
 use crate::command::encode;
@@ -71,14 +72,14 @@ pub fn run(args: &[String]) -> i32 {
     )
 }
 
-fn check_directory(line: &CommandLine) -> Result<i32, i32> {
+fn check_directory(line: &CommandLine) -> Result<i32, ToolError> {
     let directory = line.argument("DIR")?;
     let keyring = line.keyrings()?.pop();
-    let disk = opening::open_existing(&directory).map_err(|error| line.fail(error))?;
-    let _lock = disk.try_lock().map_err(|error| line.fail(error))?;
+    let disk = opening::open_existing(&directory)?;
+    let _lock = disk.try_lock()?;
     let backups = directory.join(BACKUPS);
     let backups = backups.is_dir().then(|| opening::open_existing(&backups));
-    let backups = backups.transpose().map_err(|error| line.fail(error))?;
+    let backups = backups.transpose()?;
     let check = Check {
         disk: Arc::new(disk),
         backups: backups.map(|disk| Arc::new(disk) as Arc<dyn Disk>),
@@ -86,8 +87,8 @@ fn check_directory(line: &CommandLine) -> Result<i32, i32> {
         seed: opening::kernel_seed(),
         is_verbose: line.matches.opt_present("verbose"),
     };
-    let verdict = check.run(&mut |text| print(text));
-    Ok(verdict.map_err(|error| line.fail(error))?.exit_code())
+    let verdict = check.run(&mut print)?;
+    Ok(verdict.exit_code())
 }
 
 /// What to check.

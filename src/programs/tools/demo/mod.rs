@@ -21,12 +21,12 @@ use std::time::{Duration, Instant};
 
 use signal_hook::consts::{SIGINT, SIGTERM};
 
-use super::offline::{EXIT_ERROR, EXIT_OK, parse_arguments, print, print_error, usage_error};
+use super::EXIT_OK;
+use super::offline::{CommandLine, ToolError, print, run_tool, usage_error};
 use super::options::table;
 use crate::client::Client;
 use nodes::{Failure, HTTP_OFFSET, Nodes};
 
-const TOOL: &str = "demo";
 const USAGE: &str = "\
 Usage: marline demo [grow]
 
@@ -50,13 +50,14 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs the tool with the arguments after `marline demo`, and returns the exit code.
 pub fn run(args: &[String]) -> i32 {
-    let matches = match parse_arguments(TOOL, USAGE, &table::of_offline("demo"), args) {
-        Ok(matches) => matches,
-        Err(code) => return code,
-    };
+    run_tool("demo", USAGE, &table::of_offline("demo"), args, run_demo)
+}
+
+fn run_demo(line: &CommandLine) -> Result<i32, ToolError> {
+    let matches = &line.matches;
     let grows = matches.free.first().is_some_and(|it| it == "grow");
     if let Some(word) = matches.free.get(usize::from(grows)) {
-        return usage_error(TOOL, &format!("unexpected argument '{word}'"));
+        return Err(usage_error(format!("unexpected argument '{word}'")));
     }
     let interrupt = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {
@@ -67,16 +68,11 @@ pub fn run(args: &[String]) -> i32 {
         false => Demo::start(interrupt).and_then(|mut demo| demo.play()),
     };
     match result {
-        Ok(()) => EXIT_OK,
-        Err(Failure::Interrupted) => {
-            print("stopped; the data is removed\n");
-            EXIT_OK
-        }
-        Err(Failure::Error(error)) => {
-            print_error(TOOL, &error);
-            EXIT_ERROR
-        }
+        Ok(()) => {}
+        Err(Failure::Interrupted) => print("stopped; the data is removed\n"),
+        Err(Failure::Error(error)) => return Err(error.into()),
     }
+    Ok(EXIT_OK)
 }
 
 struct Demo {

@@ -16,9 +16,10 @@ use crate::directory::past;
 use crate::shard::committed::Step;
 
 use super::failure::Failure;
-use super::offline::{CommandLine, EXIT_ERROR, EXIT_OK, run_tool, usage_error};
+use super::offline::{CommandLine, ToolError, run_tool, usage_error};
 use super::options::table;
 use super::output::{counted, print};
+use super::{EXIT_ERROR, EXIT_OK};
 
 const USAGE: &str = "\
 Usage: marline history DIRECTORY ... [--pattern GLOB] [--encryption-keys FILE]
@@ -60,9 +61,9 @@ pub fn run(args: &[String]) -> i32 {
     run_tool("history", USAGE, &table::of_offline("history"), args, list)
 }
 
-fn list(line: &CommandLine) -> Result<i32, i32> {
+fn list(line: &CommandLine) -> Result<i32, ToolError> {
     if line.matches.free.is_empty() {
-        return Err(usage_error(line.tool, &"expected an argument: DIRECTORY"));
+        return Err(usage_error("expected an argument: DIRECTORY"));
     }
     let pattern = line.matches.opt_str("pattern");
     let glob = pattern.as_ref().map(|it| Glob::new(it.as_bytes()));
@@ -82,8 +83,8 @@ fn list(line: &CommandLine) -> Result<i32, i32> {
                 .add(step.at_ms, op.key);
         }
     };
-    let read = directories::read(&line.matches.free, &line.keyrings()?, u64::MAX, gather);
-    let (pasts, seconds) = read.map_err(|error| line.fail(error))?;
+    let (pasts, seconds) =
+        directories::read(&line.matches.free, &line.keyrings()?, u64::MAX, gather)?;
     let mut lines = deletion_lines(seconds);
     lines.extend(
         past::flushes(&pasts)
@@ -99,14 +100,13 @@ fn list(line: &CommandLine) -> Result<i32, i32> {
         directories::reach(&pasts),
         lines.collect::<String>()
     );
-    print(text.as_bytes())
-        .map(|()| EXIT_OK)
-        .map_err(|failure| match failure {
-            Failure::Stdout(error) if error.kind() != ErrorKind::BrokenPipe => {
-                line.fail(format!("cannot write to stdout: {error}"))
-            }
-            _ => EXIT_ERROR,
-        })
+    match print(text.as_bytes()) {
+        Ok(()) => Ok(EXIT_OK),
+        Err(Failure::Stdout(error)) if error.kind() != ErrorKind::BrokenPipe => {
+            Err(format!("cannot write to stdout: {error}").into())
+        }
+        Err(_) => Ok(EXIT_ERROR),
+    }
 }
 
 impl Deletions {

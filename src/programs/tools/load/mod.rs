@@ -36,7 +36,7 @@ use marline_reader::options::Format;
 
 use super::connection::Target;
 use super::failure::{ConnectionError, Failure};
-use super::offline::{parse_arguments, usage_error};
+use super::offline::{CommandLine, ToolError, run_tool, usage_error};
 use super::options::{Mode, Options, connection_options, table};
 use super::output::progress_bar;
 use super::streams::Input;
@@ -63,19 +63,24 @@ const SINGLE_LINK_ROWS_MAX: u64 = 10_000;
 
 /// Runs the tool with the arguments after `marline load`, and returns the exit code.
 pub fn run(args: &[String]) -> i32 {
-    let matches = match parse_arguments(TOOL, request::USAGE, &table::of_client(TOOL), args) {
-        Ok(matches) => matches,
-        Err(code) => return code,
-    };
-    let options = connection_options(&matches, environment::variable, Mode::Session);
-    let (options, request) = match (options, Request::parse(&matches)) {
-        (Ok(options), Ok(request)) => (options, request),
-        (Err(reason), _) | (_, Err(reason)) => return usage_error(TOOL, &reason),
-    };
+    run_tool(
+        TOOL,
+        request::USAGE,
+        &table::of_client(TOOL),
+        args,
+        load_and_report,
+    )
+}
+
+fn load_and_report(line: &CommandLine) -> Result<i32, ToolError> {
+    let matches = &line.matches;
+    let options =
+        connection_options(matches, environment::variable, Mode::Session).map_err(usage_error)?;
+    let request = Request::parse(matches).map_err(usage_error)?;
     let bar = progress_bar(Some(0), "{wide_bar} {percent}% of {total_bytes} · {msg}");
-    let result = load(&matches, &options, &request, &bar);
+    let result = load(matches, &options, &request, &bar);
     bar.finish_and_clear();
-    result.map_or_else(|failure| failure.report(TOOL, &options), exit_code)
+    Ok(result.map_or_else(|failure| failure.report(TOOL, &options), exit_code))
 }
 
 /// Returns whether all rows are stored. Fails if the index lacks a key.

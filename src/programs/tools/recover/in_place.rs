@@ -16,8 +16,9 @@ use crate::directory::recover::report;
 use crate::directory::recover::strays::PARTIAL_PREFIX;
 use crate::disk::encryption::Keyring;
 use crate::disk::real::Lock;
+use crate::tools::EXIT_OK;
 use crate::tools::history::time;
-use crate::tools::offline::{CommandLine, EXIT_OK, open_keyrings, print, print_error, usage_error};
+use crate::tools::offline::{CommandLine, ToolError, open_keyrings, print, usage_error};
 use crate::tools::options::table::OF_CONNECTIONS;
 use crate::tools::output::counted;
 use crate::tools::streams::Input;
@@ -44,7 +45,7 @@ struct Directory {
 
 impl Step {
     /// The step that a command line selects, if any.
-    pub(super) fn of(line: &CommandLine) -> Result<Option<Step>, i32> {
+    pub(super) fn of(line: &CommandLine) -> Result<Option<Step>, ToolError> {
         let steps = [
             ("report", Step::Report),
             ("plan", Step::Plan),
@@ -81,20 +82,20 @@ impl Step {
             [(one, _), (other, _), ..] => Some(format!("--{one} and --{other} are separate steps")),
         };
         match error {
-            Some(error) => Err(usage_error(line.tool, &error)),
+            Some(error) => Err(usage_error(error)),
             None => Ok(given.first().map(|it| it.1)),
         }
     }
 
     /// Takes the step.
-    pub(super) fn run(self, line: &CommandLine) -> Result<i32, i32> {
+    pub(super) fn run(self, line: &CommandLine) -> Result<i32, ToolError> {
         let shared = line
             .matches
             .opt_str("backup-keys")
             .map(|path| opening::open_keyring(Path::new(&path), false, 0));
-        let shared = shared.transpose().map_err(|error| line.fail(error))?;
+        let shared = shared.transpose()?;
         let shared = shared.as_ref().map(|it| &it.keyring);
-        let result = match self {
+        match self {
             Step::Report => write_report(line, shared),
             Step::Plan => print_plan(line, shared),
             Step::Apply => apply_plan(line, shared),
@@ -108,8 +109,8 @@ impl Step {
                         false => "this directory waits for no plan; nothing was changed",
                     });
                 }),
-        };
-        result.map(|()| EXIT_OK).map_err(|error| line.fail(error))
+        }?;
+        Ok(EXIT_OK)
     }
 }
 
@@ -187,7 +188,7 @@ fn check(line: &CommandLine, plan: &Plan) -> Result<(), String> {
                 "{text}; nothing was changed. Stop each remaining member, and use its report. --force continues anyway"
             ));
         }
-        print_error(line.tool, &format!("warning: {text}"));
+        line.warn(&text);
     }
     match plan.lost_shards() {
         shards if !shards.is_empty() && !line.matches.opt_present("incomplete") => Err(format!(
@@ -251,11 +252,9 @@ fn apply_plan(line: &CommandLine, shared: Option<&Arc<Keyring>>) -> Result<(), S
     if has_cancelled {
         let text = "this node had applied these reports before, so its later report is cancelled. For another \
                     recovery, report all nodes again";
-        print_error(line.tool, &format!("warning: {text}"));
+        line.warn(text);
     }
-    plan.warnings
-        .iter()
-        .for_each(|text| print_error(line.tool, &format!("warning: {text}")));
+    plan.warnings.iter().for_each(|text| line.warn(text));
     let (cluster, replicas) = (
         plan.map.cluster,
         counted(plan.map.replicas_on(node).len() as u64, "replica"),

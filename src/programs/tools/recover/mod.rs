@@ -14,7 +14,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::offline::{CommandLine, EXIT_OK, print, print_error, run_tool, secret, usage_error};
+use super::EXIT_OK;
+use super::offline::{CommandLine, ToolError, print, run_tool, secret, usage_error};
 use super::options::table;
 use crate::directory::opening;
 use crate::directory::recover::{self, Recovered, Survivor};
@@ -71,38 +72,30 @@ pub fn run(args: &[String]) -> i32 {
     )
 }
 
-fn recover(line: &CommandLine) -> Result<i32, i32> {
+fn recover(line: &CommandLine) -> Result<i32, ToolError> {
     match in_place::Step::of(line)? {
         Some(step) => step.run(line),
         None => recover_directory(line),
     }
 }
 
-fn recover_directory(line: &CommandLine) -> Result<i32, i32> {
+fn recover_directory(line: &CommandLine) -> Result<i32, ToolError> {
     let Some((directory, others)) = line.matches.free.split_first() else {
-        return Err(usage_error(
-            line.tool,
-            &"expected one argument or more: DIR",
-        ));
+        return Err(usage_error("expected one argument or more: DIR"));
     };
     let (directory, keyrings) = (
         Path::new(directory),
         line.matches.opt_strs("encryption-keys"),
     );
     if keyrings.len() > 1 && keyrings.len() != others.len() + 1 {
-        return Err(usage_error(line.tool, &"a node has one keyring"));
+        return Err(usage_error("a node has one keyring"));
     }
-    let fail = |error: String| line.fail(error);
-    opening::open_existing(directory).map_err(fail)?;
-    let (mut files, _lock) = opening::open_for_tool(directory).map_err(fail)?;
+    opening::open_existing(directory)?;
+    let (mut files, _lock) = opening::open_for_tool(directory)?;
     let open = |path| opening::open_keyring(Path::new(path), false, 0);
-    let keyrings = keyrings
-        .iter()
-        .map(open)
-        .collect::<Result<Vec<_>, _>>()
-        .map_err(fail)?;
+    let keyrings = keyrings.iter().map(open).collect::<Result<Vec<_>, _>>()?;
     files.keys = keyrings.first().cloned();
-    let mut survivor = Survivor::load(&files.disk, &|id| files.secret(id)).map_err(fail)?;
+    let mut survivor = Survivor::load(&files.disk, &|id| files.secret(id))?;
     // By the name of its member.
     let mut directories = BTreeMap::from([(survivor.name().to_owned(), String::new())]);
     for (at, path) in others.iter().enumerate() {
@@ -112,17 +105,17 @@ fn recover_directory(line: &CommandLine) -> Result<i32, i32> {
             directories.insert(other.name().to_owned(), path.clone());
             survivor.take_later(other)
         });
-        taken.map_err(|error| line.fail(format!("{path}: {error}")))?;
+        taken.map_err(|error| format!("{path}: {error}"))?;
     }
-    compare_with_running(line, &survivor, |name| directories.contains_key(name)).map_err(fail)?;
+    compare_with_running(line, &survivor, |name| directories.contains_key(name))?;
     let taken = survivor.taken.clone();
     let Recovered {
         map,
         keys,
         warnings,
-    } = survivor.recover(&files).map_err(fail)?;
+    } = survivor.recover(&files)?;
     for text in warnings {
-        print_error(line.tool, &format!("warning: {text}"));
+        line.warn(&text);
     }
     for (shard, name) in taken {
         print(&format!(
@@ -164,14 +157,13 @@ fn compare_with_running(
     survivor: &Survivor,
     is_given: impl Fn(&str) -> bool,
 ) -> Result<(), String> {
-    let warn = |text: &str| print_error(line.tool, &format!("warning: {text}"));
     let mut map = survivor.map.clone();
     map.nodes.retain(|_, member| !is_given(&member.name));
     let is_forced = line.matches.opt_present("force");
     let survey = match Survey::ask(line, &map) {
         Ok(survey) => survey,
         Err(reason) if is_forced => {
-            warn(&format!("no running member is compared: {reason}"));
+            line.warn(&format!("no running member is compared: {reason}"));
             return Ok(());
         }
         Err(reason) => return Err(reason),
@@ -187,7 +179,7 @@ fn compare_with_running(
                  its directory. --force drops its entries"
             ));
         }
-        warn(&text);
+        line.warn(&text);
     }
     let later = recover::later_nodes(&survivor.last_entries, &survey.last_entries);
     if !later.is_empty() {
@@ -198,10 +190,10 @@ fn compare_with_running(
                  --force drops those entries"
             ));
         }
-        warn(&format!("{text}, which are dropped"));
+        line.warn(&format!("{text}, which are dropped"));
     } else if let Some((shard, term)) = survivor.later_terms().first() {
         let (name, last) = (shard_name(*shard), survivor.last_entries[shard].term);
-        warn(&format!(
+        line.warn(&format!(
             "shard {name} has reached term {term}, but its last entry here is of term {last}. If another member remains, \
              keep its directory: it may have acknowledged writes that this one lacks. marline check shows its last entries"
         ));

@@ -3,15 +3,17 @@
 
 mod until;
 
+use std::fmt::Display;
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use super::EXIT_OK;
 use super::backup::verify;
 use super::history::time;
 use super::import::restore::Restore;
-use super::offline::{CommandLine, EXIT_OK, open_keyrings, print, run_tool, usage_error};
+use super::offline::{CommandLine, ToolError, open_keyrings, print, run_tool, usage_error};
 use super::options::{Mode, connection_options, table, values};
 use super::output::only_report;
 use super::streams::Input;
@@ -63,7 +65,7 @@ pub fn run(args: &[String]) -> i32 {
     )
 }
 
-fn restore(line: &CommandLine) -> Result<i32, i32> {
+fn restore(line: &CommandLine) -> Result<i32, ToolError> {
     let is_given = |name: &&str| line.matches.opt_present(name);
     let address = line.matches.opt_str("into");
     let error = match address {
@@ -76,31 +78,28 @@ fn restore(line: &CommandLine) -> Result<i32, i32> {
         .map(|name| format!("--{name} requires --into HOST:PORT")),
     };
     match (error, address) {
-        (Some(error), _) => Err(usage_error(line.tool, &error)),
+        (Some(error), _) => Err(usage_error(error)),
         (None, Some(address)) => restore_into(line, &address),
         (None, None) => restore_file(line),
     }
 }
 
-fn restore_into(line: &CommandLine, address: &str) -> Result<i32, i32> {
-    let (path, wrong) = (line.argument("FILE")?, |error: String| {
-        usage_error(line.tool, &error)
-    });
+fn restore_into(line: &CommandLine, address: &str) -> Result<i32, ToolError> {
+    let path = line.argument("FILE")?;
     if path.is_dir() {
-        return Err(wrong(
-            "--into requires a backup; marline import reads a data directory".to_owned(),
+        return Err(usage_error(
+            "--into requires a backup; marline import reads a data directory",
         ));
     }
-    let mut options =
-        connection_options(&line.matches, environment::variable, Mode::Session).map_err(wrong)?;
+    let mut options = connection_options(&line.matches, environment::variable, Mode::Session)
+        .map_err(usage_error)?;
     options.nodes = address
         .split(',')
         .map(values::address)
         .collect::<Result<_, _>>()
-        .map_err(wrong)?;
+        .map_err(usage_error)?;
     let keyrings = line.keyrings()?;
-    let (input, backup) = open_backup(&path, &keyrings)
-        .map_err(|error| line.fail(format!("{error}; nothing was changed")))?;
+    let (input, backup) = open_backup(&path, &keyrings).map_err(unchanged)?;
     let restore = Restore {
         input,
         keyrings,
@@ -109,12 +108,11 @@ fn restore_into(line: &CommandLine, address: &str) -> Result<i32, i32> {
         allows_loss: line.matches.opt_present("allow-loss"),
     };
     only_report();
-    restore
-        .run(&options)
-        .map_err(|failure| failure.report(line.tool, &options))
+    let result = restore.run(&options);
+    Ok(result.unwrap_or_else(|failure| failure.report(line.tool, &options)))
 }
 
-fn restore_file(line: &CommandLine) -> Result<i32, i32> {
+fn restore_file(line: &CommandLine) -> Result<i32, ToolError> {
     let until_ms = until_ms(line)?;
     let Some(shown) = line
         .matches
@@ -122,13 +120,11 @@ fn restore_file(line: &CommandLine) -> Result<i32, i32> {
         .filter(|data| !matches!(&**data, "" | "none"))
     else {
         return Err(usage_error(
-            line.tool,
-            &"--data must name a directory, or --into a running node",
+            "--data must name a directory, or --into a running node",
         ));
     };
     let directory = Path::new(&shown);
     let keyrings = line.matches.opt_strs("encryption-keys");
-    let unchanged = |error: String| line.fail(format!("{error}; nothing was changed"));
     let check_target = || match line.matches.opt_present("force") {
         true => line
             .matches
@@ -172,7 +168,7 @@ fn restore_file(line: &CommandLine) -> Result<i32, i32> {
     let failed = |error| {
         format!("{error}\n{shown} was not restored: repeat with --force, or with another directory")
     };
-    for name in restored.map_err(|error| line.fail(failed(error)))? {
+    for name in restored.map_err(failed)? {
         print(&format!("kept the unknown file {name}"));
     }
     print(&format!("restored {summary}"));
@@ -183,6 +179,11 @@ fn restore_file(line: &CommandLine) -> Result<i32, i32> {
         ));
     }
     Ok(EXIT_OK)
+}
+
+/// An error that has occurred before the first write.
+fn unchanged(error: impl Display) -> ToolError {
+    ToolError::Failed(format!("{error}; nothing was changed"))
 }
 
 /// The data to restore.
@@ -246,22 +247,22 @@ fn open_backup(path: &Path, keyrings: &[Arc<Keyring>]) -> Result<(Input, Backup)
 }
 
 /// The time of `--until`, which directories need and a backup must not have.
-fn until_ms(line: &CommandLine) -> Result<Option<u64>, i32> {
-    let (matches, wrong) = (&line.matches, |text: &str| usage_error(line.tool, &text));
+fn until_ms(line: &CommandLine) -> Result<Option<u64>, ToolError> {
+    let matches = &line.matches;
     match matches.opt_str("until") {
         Some(_)
             if matches.free.is_empty() || matches.free.iter().any(|it| Path::new(it).is_file()) =>
         {
-            Err(wrong(
+            Err(usage_error(
                 "--until requires the data directory of a node; a backup has only one moment",
             ))
         }
-        Some(text) => time::parse(&text, now_ms())
-            .map(Some)
-            .map_err(|error| wrong(&error)),
-        None if line.argument("FILE")?.is_dir() || matches.opt_present("incomplete") => Err(wrong(
-            "a data directory and --incomplete require --until TIME; marline history DIR lists times",
-        )),
+        Some(text) => time::parse(&text, now_ms()).map(Some).map_err(usage_error),
+        None if line.argument("FILE")?.is_dir() || matches.opt_present("incomplete") => {
+            Err(usage_error(
+                "a data directory and --incomplete require --until TIME; marline history DIR lists times",
+            ))
+        }
         None => Ok(None),
     }
 }

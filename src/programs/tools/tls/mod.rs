@@ -5,11 +5,11 @@ use std::path::Path;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-use super::offline::{EXIT_ERROR, EXIT_OK, parse_arguments, print, print_error, usage_error};
+use super::EXIT_OK;
+use super::offline::{CommandLine, ToolError, print, run_tool, usage_error};
 use super::options::table;
 use crate::tls::create::{self, CA, Date, NodeFiles, Role};
 
-const TOOL: &str = "tls";
 const USAGE: &str = "\
 Usage: marline tls init DIR --nodes HOST,HOST,… [--clients NAME,NAME,…] [--days DAYS]
 
@@ -25,15 +25,22 @@ const DAYS_MAX: u64 = 36_500;
 
 /// Runs the tool with the arguments after `marline tls`, and returns the exit code.
 pub fn run(args: &[String]) -> i32 {
-    let matches = match parse_arguments(TOOL, USAGE, &table::of_offline("tls"), args) {
-        Ok(matches) => matches,
-        Err(code) => return code,
-    };
+    run_tool(
+        "tls",
+        USAGE,
+        &table::of_offline("tls"),
+        args,
+        create_certificates,
+    )
+}
+
+fn create_certificates(line: &CommandLine) -> Result<i32, ToolError> {
+    let matches = &line.matches;
     let [action, directory] = matches.free.as_slice() else {
-        return usage_error(TOOL, &"expected arguments: init DIR --nodes HOSTS");
+        return Err(usage_error("expected arguments: init DIR --nodes HOSTS"));
     };
     if action != "init" {
-        return usage_error(TOOL, &format!("unknown action '{action}'"));
+        return Err(usage_error(format!("unknown action '{action}'")));
     }
     let days = matches.opt_str("days").unwrap_or_else(|| DAYS.to_owned());
     let Some(days) = days
@@ -41,36 +48,28 @@ pub fn run(args: &[String]) -> i32 {
         .ok()
         .filter(|days| (1..=DAYS_MAX).contains(days))
     else {
-        return usage_error(TOOL, &format!("--days is a number from 1 to {DAYS_MAX}"));
+        return Err(usage_error(format!(
+            "--days is a number from 1 to {DAYS_MAX}"
+        )));
     };
     let names = |option: &str| {
         let list = matches.opt_str(option);
         let names = list.map_or(Ok(Vec::new()), |list| create::parse_hosts(&list));
-        names.map_err(|error| format!("--{option}: {error}"))
+        names.map_err(|error| usage_error(format!("--{option}: {error}")))
     };
-    let (hosts, clients) = match (names("nodes"), names("clients")) {
-        (Err(error), _) | (_, Err(error)) => return usage_error(TOOL, &error),
-        (Ok(hosts), Ok(clients)) => (hosts, clients),
-    };
+    let hosts = names("nodes")?;
+    let clients = names("clients")?;
     if hosts.is_empty() && clients.is_empty() {
-        return usage_error(
-            TOOL,
-            &"--nodes is required, for example --nodes node-1,node-2,node-3",
-        );
+        return Err(usage_error(
+            "--nodes is required, for example --nodes node-1,node-2,node-3",
+        ));
     }
     let directory = Path::new(directory);
     let create = |role, names: &[String]| create::create_for(role, directory, names, days, today());
-    let created = create(Role::Node, &hosts);
-    match created.and_then(|nodes| Ok((nodes, create(Role::Client, &clients)?))) {
-        Ok((nodes, clients)) => {
-            print(&report(directory, &nodes, &clients, days));
-            EXIT_OK
-        }
-        Err(error) => {
-            print_error(TOOL, &error);
-            EXIT_ERROR
-        }
-    }
+    let nodes = create(Role::Node, &hosts)?;
+    let clients = create(Role::Client, &clients)?;
+    print(&report(directory, &nodes, &clients, days));
+    Ok(EXIT_OK)
 }
 
 fn today() -> Date {

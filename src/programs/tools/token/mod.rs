@@ -5,13 +5,13 @@ use std::path::Path;
 
 use jiff::Timestamp;
 
-use super::offline::{EXIT_ERROR, EXIT_OK, parse_arguments, print_error, usage_error};
+use super::EXIT_OK;
+use super::offline::{CommandLine, ToolError, run_tool, usage_error};
 use super::options::table;
 use crate::access::revoked::LIFETIME_MAX;
 use crate::access::token::{Grant, TokenKeys};
 use crate::directory::opening::kernel_entropy;
 
-const TOOL: &str = "token";
 const USAGE: &str = "\
 Usage: marline token --user NAME --scope SCOPE --key-file FILE [options]
 
@@ -25,24 +25,30 @@ Exit codes: 0 done · 1 failed · 2 usage";
 
 /// Runs the tool with the arguments after `marline token`, and returns the exit code.
 pub fn run(args: &[String]) -> i32 {
-    let matches = match parse_arguments(TOOL, USAGE, &table::of_offline("token"), args) {
-        Ok(matches) => matches,
-        Err(code) => return code,
-    };
+    run_tool(
+        "token",
+        USAGE,
+        &table::of_offline("token"),
+        args,
+        print_token,
+    )
+}
+
+fn print_token(line: &CommandLine) -> Result<i32, ToolError> {
+    let matches = &line.matches;
     if let Some(word) = matches.free.first() {
-        return usage_error(TOOL, &format!("unexpected argument '{word}'"));
+        return Err(usage_error(format!("unexpected argument '{word}'")));
     }
     let given = |name: &str| matches.opt_str(name);
     let (Some(user), Some(scope), Some(file)) = (given("user"), given("scope"), given("key-file"))
     else {
-        return usage_error(TOOL, &"--user, --scope and --key-file are required");
+        return Err(usage_error("--user, --scope and --key-file are required"));
     };
     let ttl = given("ttl").unwrap_or_else(|| "1h".to_owned());
     let Some(ttl) = parse_ttl(&ttl) else {
-        return usage_error(
-            TOOL,
-            &"--ttl is a time from 1s to 24h, for example 90s, 15m or 1h",
-        );
+        return Err(usage_error(
+            "--ttl is a time from 1s to 24h, for example 90s, 15m or 1h",
+        ));
     };
     let now = Timestamp::now().as_second().unsigned_abs();
     let grant = Grant {
@@ -52,20 +58,11 @@ pub fn run(args: &[String]) -> i32 {
         id: &random_id(),
         valid: [now, now + ttl],
     };
-    let keys = TokenKeys::read(Path::new(&file));
-    match keys.and_then(|keys| keys.sign(given("key").as_deref(), &grant)) {
-        Ok(token) => match writeln!(std::io::stdout(), "{token}") {
-            Ok(()) => EXIT_OK,
-            Err(error) => {
-                print_error(TOOL, &format!("cannot write to stdout: {error}"));
-                EXIT_ERROR
-            }
-        },
-        Err(error) => {
-            print_error(TOOL, &error);
-            EXIT_ERROR
-        }
-    }
+    let keys = TokenKeys::read(Path::new(&file))?;
+    let token = keys.sign(given("key").as_deref(), &grant)?;
+    writeln!(std::io::stdout(), "{token}")
+        .map_err(|error| format!("cannot write to stdout: {error}"))?;
+    Ok(EXIT_OK)
 }
 
 /// Parses `90s`, `15m` or `1h`. Returns seconds.
