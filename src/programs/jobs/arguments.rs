@@ -7,6 +7,7 @@ use super::job::check_name;
 use crate::client::builder::Builder;
 use crate::config::table::parse_bytes;
 use crate::tools::client_options;
+use crate::tools::options::values;
 
 /// The help of a command.
 pub(super) struct Help {
@@ -50,22 +51,11 @@ pub(super) fn name(name: &str) -> Result<String, Failure> {
 
 /// The value of an option that is a number.
 pub(super) fn number(matches: &Matches, option: &str) -> Result<Option<u64>, Failure> {
-    let number = |text: String| {
-        let number = text
-            .parse()
-            .map_err(|_| format!("--{option}: '{text}' is not a number"));
-        number.map_err(Failure::usage)
-    };
-    matches.opt_str(option).map(number).transpose()
+    values::parsed(matches, option, "a number", |text| text.parse().ok()).map_err(Failure::usage)
 }
 
 /// The value of an option that is a number of bytes, at least 1.
 pub(super) fn size(matches: &Matches, option: &str) -> Result<Option<u64>, Failure> {
-    let size = |text: String| {
-        let bytes = parse_bytes(&text).filter(|bytes| *bytes > 0);
-        bytes.ok_or_else(|| {
-            Failure::usage(format!("--{option}: '{text}' is not a size such as 64mb"))
-        })
-    };
-    matches.opt_str(option).map(size).transpose()
+    let size = |text: &str| parse_bytes(text).filter(|bytes| *bytes > 0);
+    values::parsed(matches, option, "a size such as 64mb", size).map_err(Failure::usage)
 }

@@ -14,9 +14,10 @@ use super::stream_worker::StreamWorker;
 use super::{Failure, arguments, host_name, live, windows};
 use crate::client::builder::Builder;
 use crate::machine::systemd;
+use crate::tools::options::values::{parsed, reject};
 
 /// The options for a stream without windows.
-const LIVE_OPTIONS: [&str; 3] = ["terminal", "batch-lines", "batch-time"];
+const LIVE_OPTIONS: &str = "terminal batch-lines batch-time";
 /// Default limits of a batch. They bound the lines that a failure repeats.
 const BATCH_LINES: u64 = 10_000;
 const BATCH_TIME: Duration = Duration::from_secs(60);
@@ -36,14 +37,9 @@ pub(super) struct Source {
 /// The options for streams, if `--stream` is given.
 pub(super) fn options(matches: &Matches) -> Result<Option<Source>, Failure> {
     let Some(stream) = matches.opt_str("stream") else {
-        let name = ["window", "into"]
-            .into_iter()
-            .chain(LIVE_OPTIONS)
-            .find(|name| matches.opt_present(name));
-        return match name {
-            Some(name) => Err(Failure::usage(format!("--{name} requires --stream"))),
-            None => Ok(None),
-        };
+        let names = format!("window into {LIVE_OPTIONS}");
+        reject(matches, &names, "requires --stream").map_err(Failure::usage)?;
+        return Ok(None);
     };
     let window = time(matches, "window")?;
     if matches.opt_str("into").as_ref() == Some(&stream) {
@@ -51,13 +47,9 @@ pub(super) fn options(matches: &Matches) -> Result<Option<Source>, Failure> {
             "--into: the output needs another stream than --stream",
         ));
     }
-    let live_option = LIVE_OPTIONS.iter().find(|it| matches.opt_present(it));
-    if let Some(name) = live_option
-        && window.is_some()
-    {
-        return Err(Failure::usage(format!(
-            "--{name} cannot be combined with --window"
-        )));
+    if window.is_some() {
+        reject(matches, LIVE_OPTIONS, "cannot be combined with --window")
+            .map_err(Failure::usage)?;
     }
     let lines_max = arguments::number(matches, "batch-lines")?.unwrap_or(BATCH_LINES);
     if !(1..=BATCH_LINES_MAX).contains(&lines_max) {
@@ -79,11 +71,7 @@ pub(super) fn options(matches: &Matches) -> Result<Option<Source>, Failure> {
 
 /// The value of an option that is a [`duration`].
 fn time(matches: &Matches, option: &str) -> Result<Option<Duration>, Failure> {
-    let parse = |text: String| {
-        let reason = format!("--{option}: '{text}' is not a time such as 60s, 5m or 1h");
-        duration(&text).ok_or_else(|| Failure::usage(reason))
-    };
-    matches.opt_str(option).map(parse).transpose()
+    parsed(matches, option, "a time such as 60s, 5m or 1h", duration).map_err(Failure::usage)
 }
 
 /// Whole seconds, minutes, hours or days, up to a year.

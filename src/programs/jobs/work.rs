@@ -24,6 +24,7 @@ use crate::client::builder::Builder;
 use crate::client::error::Error;
 use crate::machine::systemd;
 use crate::tools::client_options;
+use crate::tools::options::values::reject;
 
 /// Time between two renewals of the leases.
 const RENEW_INTERVAL: Duration = Duration::from_secs(2);
@@ -38,7 +39,7 @@ const SLOTS_MAX: u64 = 4096;
 /// A task is set aside after this many workers have not reported on it, since it may have ended them.
 const SILENT_WORKERS_MAX: u64 = 3;
 /// The options for the inputs of tasks.
-const INPUT_OPTIONS: [&str; 3] = ["directory", "private-files", "read-keys"];
+const INPUT_OPTIONS: &str = "directory private-files read-keys";
 /// A worker waits for its cluster until it is stopped.
 const PATIENCE: Duration = Duration::MAX;
 
@@ -109,11 +110,7 @@ pub(super) fn run(args: &[String]) -> Result<(), Failure> {
         )));
     }
     if let Some(source) = streams::options(&matches)? {
-        if let Some(option) = INPUT_OPTIONS.iter().find(|it| matches.opt_present(it)) {
-            return Err(Failure::usage(format!(
-                "--{option} has no effect with --stream"
-            )));
-        }
+        reject(&matches, INPUT_OPTIONS, "has no effect with --stream").map_err(Failure::usage)?;
         return streams::run(name, source, program, arguments::client(&matches)?, slots);
     }
     let slots = slots.unwrap_or(processors);

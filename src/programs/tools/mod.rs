@@ -64,7 +64,7 @@ mod leave;
 pub mod load;
 mod members;
 pub mod offline;
-mod options;
+pub(crate) mod options;
 pub mod output;
 mod prompt;
 pub mod recover;

@@ -12,7 +12,7 @@ mod tests;
 mod texts;
 pub(super) mod unflush;
 mod url;
-pub(super) mod values;
+pub(crate) mod values;
 
 use std::fmt;
 use std::net::Ipv6Addr;
@@ -22,10 +22,11 @@ use std::time::Duration;
 use getopts::{Fail, Matches};
 
 use self::command::Once;
-use self::values::{address, certificate, is_address, keyrings, port, reject, seconds};
+use self::values::{
+    address, certificate, database, has_node, is_address, keyrings, parsed, port, reject, seconds,
+};
 use super::Tool;
 use crate::client::identity::Expected;
-use crate::config::DATABASES;
 use crate::config::table::secret_file;
 use crate::wire::number::parse_u64;
 use crate::wire::rdb::write::Dialect;
@@ -295,7 +296,7 @@ pub(super) fn parse(
     };
     let mut options = connection_options(&matches, environment, mode)?;
     if let Some(node) = node {
-        if matches.opt_present("h") || matches.opt_present("p") {
+        if has_node(&matches) {
             return Err("HOST:PORT cannot be combined with -h or -p".to_owned());
         }
         options.nodes = vec![address(node)?];
@@ -305,7 +306,7 @@ pub(super) fn parse(
     }
     if tool == Tool::Cli {
         options.socket = matches.opt_str("s").map(PathBuf::from);
-        if options.socket.is_some() && (matches.opt_present("h") || matches.opt_present("p")) {
+        if options.socket.is_some() && has_node(&matches) {
             return Err("-s cannot be combined with -h or -p".to_owned());
         }
         output_options(&matches, &mut options)?;
@@ -372,9 +373,8 @@ fn backup_mode(matches: &Matches, path: &str) -> Result<Mode, String> {
 
 /// The address and the mode. A single argument like `user:1` is an address, unless an option names the node.
 fn move_mode(tool: Tool, matches: &Matches) -> Result<(Option<&String>, Mode), String> {
-    let has_node = matches.opt_present("h") || matches.opt_present("p");
     let (node, prefix) = match matches.free.as_slice() {
-        [node] if !has_node && address(node).is_ok() => (Some(node), None),
+        [node] if !has_node(matches) && address(node).is_ok() => (Some(node), None),
         [node, prefix] => (Some(node), Some(prefix)),
         [] | [_] => (None, matches.free.first()),
         _ => return Err("expected arguments: [HOST:PORT] PREFIX".to_owned()),
@@ -612,9 +612,7 @@ fn redis_cli_options(matches: &Matches, options: &mut Options) -> Result<(), Str
         require_password(options)?;
     }
     if let Some(text) = db {
-        let db = text.parse().ok().filter(|&db| db < DATABASES);
-        options.db = db
-            .ok_or_else(|| format!("'{text}' is not a database: use a number below {DATABASES}"))?;
+        options.db = database(&text)?;
     }
     Ok(())
 }
@@ -651,15 +649,12 @@ fn scan_mode(matches: &Matches) -> Result<Mode, String> {
     if !matches.free.is_empty() {
         return Err("--scan takes no command; --pattern GLOB selects keys".to_owned());
     }
-    let count = |text: String| {
-        let count = parse_u64(text.as_bytes()).filter(|&count| count > 0);
-        count.ok_or_else(|| format!("--count: '{text}' is not a positive number"))
-    };
+    let count = parsed(matches, "count", "a positive number", |text| {
+        parse_u64(text.as_bytes()).filter(|&count| count > 0)
+    })?;
     Ok(Mode::Scan(Scan {
         pattern: matches.opt_str("pattern"),
-        count: matches
-            .opt_str("count")
-            .map_or(Ok(DEFAULT_SCAN_COUNT), count)?,
+        count: count.unwrap_or(DEFAULT_SCAN_COUNT),
         interval: seconds(matches, "i")?.unwrap_or_default(),
     }))
 }
@@ -685,15 +680,11 @@ fn cli_mode(matches: &Matches) -> Result<Mode, String> {
         }));
     }
     if args.is_empty() || pipe {
-        let mut command_options = ["x", "r", "i"].into_iter();
-        return match command_options.find(|name| matches.opt_present(name)) {
-            Some(name) => Err(format!("-{name} requires a command")),
-            None if !args.is_empty() => {
-                Err("--pipe reads commands from stdin, not from the arguments".to_owned())
-            }
-            None if pipe => Ok(Mode::Pipe),
-            None => Ok(Mode::Session),
-        };
+        reject(matches, "x r i", "requires a command")?;
+        if !args.is_empty() {
+            return Err("--pipe reads commands from stdin, not from the arguments".to_owned());
+        }
+        return Ok(if pipe { Mode::Pipe } else { Mode::Session });
     }
     command::parse(matches, seconds(matches, "i")?.unwrap_or_default()).map(Mode::Once)
 }

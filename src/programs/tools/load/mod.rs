@@ -37,6 +37,7 @@ use marline_reader::options::Format;
 use super::connection::Target;
 use super::failure::{ConnectionError, Failure};
 use super::offline::{CommandLine, ToolError, run_tool, usage_error};
+use super::options::values::has_node;
 use super::options::{Mode, Options, connection_options, table};
 use super::output::progress_bar;
 use super::streams::Input;
@@ -325,7 +326,7 @@ fn cli_command(matches: &Matches, options: &Options, request: &Request) -> Strin
     let connection = command_line::connection(options, &options.to_string());
     let mut text = format!("marline cli {connection}");
     // Without these options, the address is the default or comes from the environment.
-    if !matches.opt_present("h") && !matches.opt_present("p") {
+    if !has_node(matches) {
         let others = connection.find(" --").map_or("", |at| &connection[at..]);
         text = format!("marline cli{others}");
     }

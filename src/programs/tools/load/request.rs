@@ -6,7 +6,7 @@ use getopts::Matches;
 use marline_reader::options::{Format, Options, Treatment};
 use marline_reader::values::Notation;
 
-use crate::config::DATABASES;
+use crate::tools::options::values::database;
 
 pub(super) const USAGE: &str = "\
 Usage: marline load FILE --prefix PREFIX [--key COLUMN] [options]
@@ -67,10 +67,7 @@ impl Request {
             .opt_str("prefix")
             .ok_or("--prefix is missing: the text with which the keys begin, such as movie:")?;
         let types = [("json", KeyType::Document), ("hash", KeyType::Hash)];
-        let db = matches.opt_str("n").map_or(Ok(0), |text| {
-            let db = text.parse().ok().filter(|&db| db < DATABASES);
-            db.ok_or_else(|| format!("'{text}' is not a database: use a number below {DATABASES}"))
-        })?;
+        let db = matches.opt_str("n").map_or(Ok(0), |text| database(&text))?;
         Ok(Request {
             path: PathBuf::from(path),
             prefix,

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use getopts::Matches;
 
+use super::values::parsed;
 use crate::config::table::parse_seconds;
 
 /// Where backups are stored, and how often.
@@ -26,14 +27,6 @@ pub(super) fn parse(
     path: &str,
     keyrings: Vec<PathBuf>,
 ) -> Result<Backups, String> {
-    let every_s = |text: String| {
-        let seconds = parse_seconds(&text).filter(|&it| it > 0);
-        seconds.ok_or_else(|| format!("--every: '{text}' is not a time such as 30m, 6h or 1d"))
-    };
-    let keep = |text: String| {
-        let count = text.parse().ok().filter(|&it| it > 0);
-        count.ok_or_else(|| format!("--keep: '{text}' is not a positive number of backups"))
-    };
     let claims_unmarked = matches.opt_present("claim-unmarked");
     if claims_unmarked && !matches.opt_present("keep") {
         return Err("--claim-unmarked requires --keep".to_owned());
@@ -41,8 +34,12 @@ pub(super) fn parse(
     Ok(Backups {
         path: PathBuf::from(path),
         keyrings,
-        every_s: matches.opt_str("every").map(every_s).transpose()?,
-        keep: matches.opt_str("keep").map(keep).transpose()?,
+        every_s: parsed(matches, "every", "a time such as 30m, 6h or 1d", |text| {
+            parse_seconds(text).filter(|&it| it > 0)
+        })?,
+        keep: parsed(matches, "keep", "a positive number of backups", |text| {
+            text.parse().ok().filter(|&it| it > 0)
+        })?,
         claims_unmarked,
     })
 }

@@ -3,7 +3,7 @@
 use getopts::Matches;
 
 use super::url;
-use super::values::reject;
+use super::values::{has_node, parsed, reject};
 use crate::client::cluster_id::ClusterId;
 
 const DEFAULT_LAG_S_MAX: u32 = 60;
@@ -97,17 +97,18 @@ pub(super) fn parse<T>(
         [node, url] if url::is_server(url) && !url::is_server(node) => (Some(node), url),
         _ => return Err("expected arguments: [HOST:PORT] redis://HOST:PORT".to_owned()),
     };
-    let number = |name: &str, default: u32| match matches.opt_str(name) {
-        None => Ok(default),
-        Some(text) => (text.parse().ok().filter(|&it| it > 0))
-            .ok_or_else(|| format!("--{name}: '{text}' is not a positive number")),
+    let number = |name| {
+        parsed(matches, name, "a positive number", |text| {
+            text.parse::<u32>().ok().filter(|&it| it > 0)
+        })
     };
     let serving = Serving {
         replaced,
         is_forced: matches.opt_present("force"),
         allows_loss: matches.opt_present("allow-loss"),
-        lag_s_max: number("max-lag", DEFAULT_LAG_S_MAX)?.into(),
-        buffer_bytes: (number("buffer", DEFAULT_BUFFER_MIB)? as usize).saturating_mul(1 << 20),
+        lag_s_max: number("max-lag")?.unwrap_or(DEFAULT_LAG_S_MAX).into(),
+        buffer_bytes: (number("buffer")?.unwrap_or(DEFAULT_BUFFER_MIB) as usize)
+            .saturating_mul(1 << 20),
     };
     let target = server(url)?;
     Ok((node, Standby::Serve { target, serving }))
@@ -133,7 +134,7 @@ fn parse_change<T>(
             (None, Some(server(url)?))
         }
         [node] => (Some(node), None),
-        [] if matches.opt_present("h") || matches.opt_present("p") => (None, None),
+        [] if has_node(matches) => (None, None),
         _ => return Err("expected one argument: the standby, as HOST:PORT or a URL".to_owned()),
     };
     if target.is_none() {

@@ -146,16 +146,8 @@ const OPTIONS: &[Row] = &[
 ];
 
 /// The options with which `recover` and `restore` connect.
-pub(in crate::tools) const OF_CONNECTIONS: [&str; 8] = [
-    "user",
-    "password-file",
-    "askpass",
-    "tls",
-    "tls-ca",
-    "tls-cert",
-    "tls-key",
-    "timeout",
-];
+pub(in crate::tools) const OF_CONNECTIONS: &str =
+    "user password-file askpass tls tls-ca tls-cert tls-key timeout";
 
 /// Options that can be given several times.
 const REPEATABLE: [&str; 1] = ["encryption-keys"];

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use getopts::Matches;
 
-use super::values::{keyrings, reject};
+use super::values::{keyrings, parsed, reject};
 use crate::tools::history::time;
 use crate::tools::unix_ms;
 
@@ -32,12 +32,10 @@ pub(super) fn parse(matches: &Matches) -> Result<Unflush, String> {
             "cannot be combined with --list",
         )?;
     }
-    let at_ms = |text: String| {
-        time::parse(&text, unix_ms().cast_unsigned())
-            .map_err(|_| format!("--at: '{text}' is not a time as --list prints it"))
-    };
     Ok(Unflush {
-        at_ms: matches.opt_str("at").map(at_ms).transpose()?,
+        at_ms: parsed(matches, "at", "a time as --list prints it", |text| {
+            time::parse(text, unix_ms().cast_unsigned()).ok()
+        })?,
         only_lists,
         allows_loss: matches.opt_present("allow-loss"),
         ignores_swaps: matches.opt_present("ignore-swaps"),

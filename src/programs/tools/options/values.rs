@@ -5,18 +5,42 @@ use std::time::Duration;
 
 use getopts::Matches;
 
+use crate::config::DATABASES;
 use crate::wire::number::parse_u64;
 
 /// Longer intervals and timeouts, beyond a year, are probably typing errors.
 const SECONDS_MAX: f64 = 366.0 * 86_400.0;
 
 /// Fails if one of these options is given. `reason` follows its name in the error.
-pub(super) fn reject(matches: &Matches, names: &str, reason: &str) -> Result<(), String> {
+pub(crate) fn reject(matches: &Matches, names: &str, reason: &str) -> Result<(), String> {
     let given = names.split(' ').find(|name| matches.opt_present(name));
     given.map_or(Ok(()), |name| {
         let dashes = if name.len() == 1 { "-" } else { "--" };
         Err(format!("{dashes}{name} {reason}"))
     })
+}
+
+/// Parses the value of the option `name`, if it is given. `expected` describes a valid value for the error.
+pub(crate) fn parsed<T>(
+    matches: &Matches,
+    name: &str,
+    expected: &str,
+    parse: impl Fn(&str) -> Option<T>,
+) -> Result<Option<T>, String> {
+    let value =
+        |text: String| parse(&text).ok_or_else(|| format!("--{name}: '{text}' is not {expected}"));
+    matches.opt_str(name).map(value).transpose()
+}
+
+/// Whether `-h` or `-p` is given.
+pub(in crate::tools) fn has_node(matches: &Matches) -> bool {
+    matches.opt_present("h") || matches.opt_present("p")
+}
+
+/// Parses the number of a database.
+pub(in crate::tools) fn database(text: &str) -> Result<u8, String> {
+    let db = text.parse().ok().filter(|&db| db < DATABASES);
+    db.ok_or_else(|| format!("'{text}' is not a database: use a number below {DATABASES}"))
 }
 
 pub(super) fn keyrings(matches: &Matches) -> Vec<PathBuf> {

@@ -20,6 +20,7 @@ use crate::tools::EXIT_OK;
 use crate::tools::history::time;
 use crate::tools::offline::{CommandLine, ToolError, open_keyrings, print, usage_error};
 use crate::tools::options::table::OF_CONNECTIONS;
+use crate::tools::options::values::reject;
 use crate::tools::output::counted;
 use crate::tools::streams::Input;
 use crate::topology::map::{META, shard_name};
@@ -54,16 +55,21 @@ impl Step {
             ("drop-damaged", Step::DropDamaged),
             ("drop-catalog", Step::DropCatalog),
         ];
-        let is_given = |name: &&str| line.matches.opt_present(name);
-        let given: Vec<(&str, Step)> = steps.into_iter().filter(|it| is_given(&it.0)).collect();
+        let given: Vec<(&str, Step)> = steps
+            .into_iter()
+            .filter(|it| line.matches.opt_present(it.0))
+            .collect();
         let (arguments, keyrings) = (
             line.matches.free.len(),
             line.matches.opt_count("encryption-keys"),
         );
         let error = match given[..] {
-            [] => (["incomplete", "backup-keys"].into_iter().find(is_given)).map(|name| {
-                format!("--{name} belongs to a recovery in place: begin with --report")
-            }),
+            [] => reject(
+                &line.matches,
+                "incomplete backup-keys",
+                "belongs to a recovery in place: begin with --report",
+            )
+            .err(),
             [(_, Step::Plan)] => {
                 (arguments == 0).then(|| "expected one argument or more: REPORT".to_owned())
             }
@@ -74,11 +80,15 @@ impl Step {
                 (arguments < 2).then(|| "expected arguments: DIR REPORT ...".to_owned())
             }
             [_] if arguments != 1 => Some("expected one argument: DIR".to_owned()),
-            [(step, _)] => (OF_CONNECTIONS
-                .into_iter()
-                .chain(["force", "incomplete"])
-                .find(is_given))
-            .map(|name| format!("--{name} has no effect with --{step}")),
+            [(step, _)] => {
+                let names = format!("{OF_CONNECTIONS} force incomplete");
+                reject(
+                    &line.matches,
+                    &names,
+                    &format!("has no effect with --{step}"),
+                )
+                .err()
+            }
             [(one, _), (other, _), ..] => Some(format!("--{one} and --{other} are separate steps")),
         };
         match error {

@@ -66,22 +66,15 @@ pub fn run(args: &[String]) -> i32 {
 }
 
 fn restore(line: &CommandLine) -> Result<i32, ToolError> {
-    let is_given = |name: &&str| line.matches.opt_present(name);
-    let address = line.matches.opt_str("into");
-    let error = match address {
-        Some(_) => (["data", "until", "incomplete"].into_iter().find(is_given))
-            .map(|name| format!("--{name} cannot be combined with --into")),
-        None => (table::OF_CONNECTIONS
-            .into_iter()
-            .chain(["cluster-id", "allow-loss"])
-            .find(is_given))
-        .map(|name| format!("--{name} requires --into HOST:PORT")),
-    };
-    match (error, address) {
-        (Some(error), _) => Err(usage_error(error)),
-        (None, Some(address)) => restore_into(line, &address),
-        (None, None) => restore_file(line),
+    let reject = |names, reason| values::reject(&line.matches, names, reason).map_err(usage_error);
+    if let Some(address) = line.matches.opt_str("into") {
+        reject("data until incomplete", "cannot be combined with --into")?;
+        return restore_into(line, &address);
     }
+    for names in [table::OF_CONNECTIONS, "cluster-id allow-loss"] {
+        reject(names, "requires --into HOST:PORT")?;
+    }
+    restore_file(line)
 }
 
 fn restore_into(line: &CommandLine, address: &str) -> Result<i32, ToolError> {
