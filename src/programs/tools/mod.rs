@@ -68,6 +68,7 @@ pub(crate) mod options;
 pub mod output;
 mod prompt;
 pub mod recover;
+pub(crate) mod resp;
 pub mod restore;
 mod spread;
 mod standby;

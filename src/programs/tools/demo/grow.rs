@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use super::load::{self, KEYS, PREFIX};
 use super::nodes::{Failure, HTTP_OFFSET, Nodes};
 use crate::tools::offline::print;
+use crate::tools::resp;
 use crate::topology::map::Map;
 use crate::wire::decode::Value;
 
@@ -165,16 +166,11 @@ fn map(nodes: &Nodes) -> Option<Map> {
 
 /// The percent of the cache that has moved. Its range is the last one.
 fn progress(nodes: &Nodes) -> Option<i64> {
-    let Ok(Value::Array(ranges)) = call(nodes, &["CLUSTER", "RANGES"]) else {
-        return None;
-    };
-    let Value::Array(fields) = ranges.last()? else {
-        return None;
-    };
-    fields.chunks(2).find_map(|field| match field {
-        [name, Value::Int(percent)] if name.text() == Some("progress") => Some(*percent),
+    let ranges = call(nodes, &["CLUSTER", "RANGES"]).ok()?;
+    match resp::field(resp::items(&ranges).last()?, "progress")? {
+        Value::Int(percent) => Some(*percent),
         _ => None,
-    })
+    }
 }
 
 /// A number in a line of INFO, whose fields have the form `name=value,`.

@@ -12,6 +12,7 @@ use super::changes::Changes;
 use crate::tools::backup::cut;
 use crate::tools::connection::{Connection, Reply};
 use crate::tools::failure::ConnectionError;
+use crate::tools::resp;
 use crate::tools::transfer::reader::{self, Name, Stored};
 use crate::wire::decode::Value;
 
@@ -91,10 +92,7 @@ fn parse(reply: Reply, shards: &mut Vec<i64>, values: &mut Values) -> Option<()>
     let Reply::Value(Value::Array(items)) = reply else {
         return None;
     };
-    let mut arrays = items.into_iter().map(|item| match item {
-        Value::Array(array) => Some(array),
-        _ => None,
-    });
+    let mut arrays = items.into_iter().map(resp::array);
     for shard in arrays.next()?? {
         let Value::Int(shard) = shard else {
             return None;

@@ -142,14 +142,8 @@ fn import(link: &mut Link<'_>, entry: &str, words: &[&str]) -> Result<bool, Fail
 /// Whether `bytes` exceeds the `maxmemory` of the target, or the tool may not read that. `CONFIG SET` would raise the
 /// ceiling of the node, which describes its machine.
 fn may_raise_limit(link: &mut Link<'_>, bytes: &str) -> Result<bool, Failure> {
-    let reply = link.call(0, &[b"CONFIG", b"GET", settings::MAXMEMORY.as_bytes()])?;
-    let Value::Array(pair) = reply else {
-        return Ok(true);
-    };
-    let Some(Value::Bulk(current)) = pair.get(1) else {
-        return Ok(true);
-    };
-    Ok(settings::limit(bytes) > settings::limit(&String::from_utf8_lossy(current)))
+    let current = link.setting(settings::MAXMEMORY)?;
+    Ok(current.is_none_or(|current| settings::limit(bytes) > settings::limit(&current)))
 }
 
 /// Whether the target was started with a [safer](settings::is_safer) value of a setting, which `CONFIG SET` would end.

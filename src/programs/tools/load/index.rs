@@ -5,17 +5,9 @@ use std::collections::BTreeSet;
 use super::request::Request;
 use super::schema::{self, Schema};
 use crate::tools::failure::Failure;
+use crate::tools::resp::field;
 use crate::tools::transfer::link::Link;
 use crate::wire::decode::Value;
-
-/// The value after `name` in a list of names and values.
-fn field<'v>(list: &'v Value, name: &str) -> Option<&'v Value> {
-    let Value::Array(words) = list else {
-        return None;
-    };
-    let pair = words.chunks(2).find(|it| it[0].text() == Some(name))?;
-    pair.get(1)
-}
 
 /// The reply to `FT.INFO`; `None` if there is no such index.
 fn info(link: &mut Link<'_>, request: &Request, name: &str) -> Result<Option<Value>, Failure> {

@@ -5,20 +5,17 @@ use indicatif::HumanBytes;
 use crate::config::shell::quoted;
 use crate::tools::connection::{Connection, Reply};
 use crate::tools::failure::ConnectionError;
-use crate::tools::members;
 use crate::tools::output::counted;
+use crate::tools::{members, resp};
 use crate::wire::decode::Value;
 
 /// Names of fields, each followed by its value.
 #[derive(Debug)]
-pub(in crate::tools) struct Row(Vec<Value>);
+pub(in crate::tools) struct Row(Value);
 
 impl Row {
     fn field(&self, name: &str) -> Option<&Value> {
-        self.0
-            .chunks_exact(2)
-            .find(|it| it[0].text() == Some(name))
-            .map(|it| &it[1])
+        resp::field(&self.0, name)
     }
 
     pub(in crate::tools) fn text(&self, name: &str) -> &str {
@@ -41,11 +38,8 @@ impl Row {
 
     /// Of a prefix: what would be slow if it were spread.
     pub(super) fn warnings(&self) -> impl Iterator<Item = &str> {
-        let texts = match self.field("warnings") {
-            Some(Value::Array(texts)) => &texts[..],
-            _ => &[],
-        };
-        texts.iter().filter_map(Value::text)
+        let texts = self.field("warnings").into_iter().flat_map(resp::items);
+        texts.filter_map(Value::text)
     }
 
     /// Its keys and their bytes.
@@ -91,7 +85,7 @@ pub(super) fn warnings(
 ) -> Result<Vec<String>, ConnectionError> {
     let reply = connection.call(&["CLUSTER", "PREFIXES", prefix])?;
     if let Reply::Value(Value::Array(mut rows)) = reply
-        && let Some(Value::Array(fields)) = rows.pop()
+        && let Some(fields) = rows.pop()
     {
         return Ok(Row(fields).warnings().map(str::to_owned).collect());
     }
@@ -103,15 +97,13 @@ pub(in crate::tools) fn read(
     connection: &mut Connection,
     command: &'static str,
 ) -> Result<Vec<Row>, ConnectionError> {
-    let items = |value| match value {
-        Value::Array(items) => Ok(items),
+    match members::value(connection, command)? {
+        Value::Array(rows) if rows.iter().all(|it| matches!(it, Value::Array(_))) => {
+            Ok(rows.into_iter().map(Row).collect())
+        }
         _ => Err(ConnectionError::Unexpected(
             command,
             "not an array".to_owned(),
         )),
-    };
-    items(members::value(connection, command)?)?
-        .into_iter()
-        .map(|it| items(it).map(Row))
-        .collect()
+    }
 }

@@ -6,9 +6,10 @@
 use std::collections::BTreeMap;
 
 use super::link::{Batch, Link};
-use super::pages::{array, joined, stream_entry, string, strings};
+use super::pages::{joined, stream_entry};
 use super::reader::Name;
 use crate::tools::failure::Failure;
+use crate::tools::resp::{array, is_error, string, strings};
 use crate::wire::decode::Value as Reply;
 use crate::wire::rdb::value::Value;
 
@@ -45,8 +46,7 @@ pub(super) fn read_again(
     }
     for (reply, (command, value)) in link.exchange(&batch)?.into_iter().zip(requested) {
         // The key has just expired, or is a bitmap of Redis, which GET does not read.
-        let is_wrong_type = matches!(&reply, Reply::Error(text) if text.starts_with(b"WRONGTYPE"));
-        if reply != Reply::Nil && !is_wrong_type {
+        if reply != Reply::Nil && !is_error(&reply, b"WRONGTYPE") {
             let reply = link.checked(command, reply)?;
             replace_elements(value, reply).ok_or_else(|| link.unexpected(command))?;
         }

@@ -9,6 +9,7 @@ use super::link::{Batch, Link, Outcome};
 use super::reader::is_unknown;
 use crate::config::DATABASES;
 use crate::tools::failure::Failure;
+use crate::tools::resp;
 use crate::wire::decode::Value;
 use crate::wire::quote::quoted;
 use crate::wire::rdb::index::{Index, KEEP_DOCUMENTS, dictionary_commands, without_option};
@@ -205,14 +206,7 @@ pub(in crate::tools) fn names(link: &mut Link<'_>) -> Result<BTreeSet<(u8, Vec<u
 }
 
 fn strings(array: &Value) -> impl Iterator<Item = &[u8]> {
-    let items = match array {
-        Value::Array(items) => items.as_slice(),
-        _ => &[],
-    };
-    items.iter().filter_map(|item| match item {
-        Value::Bulk(text) | Value::Simple(text) => Some(text.as_slice()),
-        _ => None,
-    })
+    resp::items(array).iter().filter_map(resp::bytes)
 }
 
 /// `verb`, which is `FT.ALIASADD` or `FT.ALIASUPDATE`, for each alias of an index.

@@ -8,9 +8,8 @@ use super::data_id::DataId;
 use super::link::{Link, info_field};
 use super::replicas::{Replicas, info_of};
 use crate::tools::failure::Failure;
-use crate::tools::members;
 use crate::tools::output::print_warning;
-use crate::wire::decode::Value;
+use crate::tools::{members, resp};
 
 /// Fails with a message about lost data. With `--allow-loss`, it is only a warning.
 pub(in crate::tools) fn report(allows_loss: bool, message: &str) -> Result<(), Failure> {
@@ -44,9 +43,7 @@ impl Losses {
     ) -> Result<Losses, Failure> {
         target.accept_empty_server();
         let info = target.info()?;
-        if info.is_empty()
-            && matches!(target.call(0, &[b"INFO"])?, Value::Error(text) if text.starts_with(b"NOPERM"))
-        {
+        if info.is_empty() && resp::is_error(&target.call(0, &[b"INFO"])?, b"NOPERM") {
             report(
                 allows_loss,
                 "evictions and restarts of the target are not detected without the permission +info",

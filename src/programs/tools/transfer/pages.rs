@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use super::link::Link;
 use crate::command::modules::ModuleType;
 use crate::tools::failure::Failure;
+use crate::tools::resp::{array, cursor_and_strings, field, is_error, string, strings};
 use crate::tools::unix_ms;
 use crate::wire::decode::Value as Reply;
 use crate::wire::rdb::value::{Group, Id, Pending, Producers, Stream, Times, Value};
@@ -24,30 +25,6 @@ pub(super) fn read(link: &mut Link<'_>, db: u8, key: &[u8]) -> Result<Option<Val
         Err(Stop::Changed) => Ok(None),
         Err(Stop::Failed(failure)) => Err(failure),
     }
-}
-
-/// The cursor and the strings in a reply to `SCAN` or one of its relatives.
-pub(super) fn cursor_and_strings(reply: Reply) -> Option<(Vec<u8>, Vec<Vec<u8>>)> {
-    let [cursor, found] = array(reply)?.try_into().ok()?;
-    Some((string(cursor)?, strings(found)?))
-}
-
-pub(super) fn array(reply: Reply) -> Option<Vec<Reply>> {
-    match reply {
-        Reply::Array(elements) => Some(elements),
-        _ => None,
-    }
-}
-
-pub(super) fn string(reply: Reply) -> Option<Vec<u8>> {
-    match reply {
-        Reply::Bulk(text) => Some(text),
-        _ => None,
-    }
-}
-
-pub(super) fn strings(reply: Reply) -> Option<Vec<Vec<u8>>> {
-    array(reply)?.into_iter().map(string).collect()
 }
 
 fn number(reply: &Reply) -> Option<u64> {
@@ -68,21 +45,8 @@ pub(super) fn stream_entry(reply: Reply) -> Option<(Id, OwnedArgs)> {
     Some((id(&first)?, joined(&strings(fields)?)))
 }
 
-/// A field in a reply to `XINFO`.
-fn field<'r>(reply: &'r Reply, name: &str) -> Option<&'r Reply> {
-    let Reply::Array(words) = reply else {
-        return None;
-    };
-    let mut pairs = words.chunks_exact(2);
-    pairs
-        .find(|pair| pair[0].text() == Some(name))
-        .map(|pair| &pair[1])
-}
-
 pub(super) fn joined<'w>(words: impl IntoIterator<Item = &'w Vec<u8>>) -> OwnedArgs {
-    let mut all = OwnedArgs::default();
-    words.into_iter().for_each(|word| all.push(word));
-    all
+    words.into_iter().map(Vec::as_slice).collect()
 }
 
 /// The start of a range of a stream after this id.
@@ -198,7 +162,7 @@ impl Pages<'_, '_> {
             .link
             .call(self.db, &[b"HPEXPIRETIME", self.key, b"FIELDS", b"1", b""]);
         let probe = probe.map_err(Stop::Failed)?;
-        if matches!(probe, Reply::Error(text) if text.starts_with(b"ERR unknown command")) {
+        if is_error(&probe, b"ERR unknown command") {
             return Ok(Value::Hash(joined(
                 pairs.iter().flat_map(|(name, value)| [name, value]),
             )));

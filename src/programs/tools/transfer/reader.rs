@@ -5,7 +5,7 @@ use super::{elements, pages};
 use crate::command::modules::ModuleType;
 use crate::config::DATABASES;
 use crate::tools::failure::Failure;
-use crate::tools::unix_ms;
+use crate::tools::{resp, unix_ms};
 use crate::wire::decode::Value as Reply;
 use crate::wire::rdb::value::Value;
 use crate::wire::rdb::write::{read_libraries, read_payload_with};
@@ -69,7 +69,7 @@ impl Scan {
         args.extend(self.filter.iter().flatten().map(String::as_bytes));
         let reply = link.execute(db, "SCAN", &args)?;
         let (cursor, keys) =
-            pages::cursor_and_strings(reply).ok_or_else(|| link.unexpected("SCAN"))?;
+            resp::cursor_and_strings(reply).ok_or_else(|| link.unexpected("SCAN"))?;
         match before {
             // A server that has restarted has its keys in another order, so the database is listed again.
             Some((_, losses)) if losses != link.losses() => {}
@@ -191,15 +191,12 @@ fn estimated_times(link: &mut Link<'_>, keys: &[Name]) -> Result<Vec<Reply>, Fai
 
 /// Whether a server lacks the command that has this reply.
 pub(in crate::tools) fn is_unknown(reply: &Reply) -> bool {
-    matches!(reply, Reply::Error(text) if text.starts_with(b"ERR unknown command"))
+    resp::is_error(reply, b"ERR unknown command")
 }
 
 /// The value in a reply to `DUMP`.
 pub(in crate::tools) fn dumped(reply: Reply) -> Option<Value> {
-    let Reply::Bulk(payload) = reply else {
-        return None;
-    };
-    let value = read_payload_with(&payload, ModuleType::exists);
+    let value = read_payload_with(&resp::string(reply)?, ModuleType::exists);
     Some(value.unwrap_or(Value::Other("value of an unknown format".into())))
 }
 

@@ -25,7 +25,7 @@ use crate::config::DATABASES;
 use crate::tools::failure::Failure;
 use crate::tools::options::Copying;
 use crate::tools::output::{ErrorReplies, print, print_error_line, print_report, print_warning};
-use crate::tools::{EXIT_ERROR, unix_ms};
+use crate::tools::{EXIT_ERROR, resp, unix_ms};
 use crate::wire::decode::Value as Reply;
 use crate::wire::quote::double_quoted;
 use crate::wire::rdb::index::{Index, one_by_one};
@@ -426,12 +426,8 @@ impl<'o> Writer<'o> {
 
     /// Whether the target has this stream, and has never added an entry to it.
     fn is_unused_stream(&mut self, db: u8, key: &[u8]) -> Result<bool, Failure> {
-        let Reply::Array(fields) = self.link.call(db, &[b"XINFO", b"STREAM", key])? else {
-            return Ok(false);
-        };
-        let is_unused =
-            |it: &[Reply]| it[0].text() == Some("entries-added") && it[1] == Reply::Int(0);
-        Ok(fields.chunks_exact(2).any(is_unused))
+        let info = self.link.call(db, &[b"XINFO", b"STREAM", key])?;
+        Ok(resp::field(&info, "entries-added") == Some(&Reply::Int(0)))
     }
 
     /// The dialect for a stream with state of Redis 8.8. It is a loss if the target cannot store that.
