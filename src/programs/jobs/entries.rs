@@ -1,5 +1,6 @@
 //! Entries of a stream as lines: the field `line`, or all names and values separated by TAB.
 
+use crate::tools::resp;
 use crate::wire::decode::Value;
 
 /// An entry of a stream.
@@ -12,32 +13,29 @@ pub(super) struct Entry {
 
 /// The entries in a reply to XRANGE, or in the part of another reply that has the same form.
 pub(super) fn entries(reply: Value) -> Vec<Entry> {
-    match reply {
-        Value::Array(entries) => entries.into_iter().filter_map(entry).collect(),
-        _ => Vec::new(),
-    }
+    let all = resp::array(reply).unwrap_or_default();
+    all.into_iter().filter_map(entry).collect()
 }
 
 /// The entries in a reply to XREADGROUP for one stream.
 pub(super) fn delivered(reply: Value) -> Vec<Entry> {
-    let last = |value| match value {
-        Value::Array(mut elements) => elements.pop(),
-        _ => None,
-    };
-    last(reply).and_then(last).map(entries).unwrap_or_default()
+    of_stream(reply).map(entries).unwrap_or_default()
+}
+
+/// The array of entries in a reply to XREAD or XREADGROUP for one stream.
+pub(super) fn of_stream(reply: Value) -> Option<Value> {
+    let stream = resp::array(reply)?.pop()?;
+    resp::array(stream)?.pop()
 }
 
 /// The ids in such a reply whose entries were deleted while they were pending.
 pub(super) fn deleted_ids(reply: &Value) -> Vec<&str> {
-    fn elements(value: &Value) -> &[Value] {
-        match value {
-            Value::Array(elements) => elements,
-            _ => &[],
-        }
-    }
-    let of_stream = elements(reply).last().map(elements).unwrap_or_default();
-    let all = of_stream.last().map(elements).unwrap_or_default();
-    let ids = all.iter().filter_map(|entry| match elements(entry) {
+    let of_stream = resp::items(reply)
+        .last()
+        .map(resp::items)
+        .unwrap_or_default();
+    let all = of_stream.last().map(resp::items).unwrap_or_default();
+    let ids = all.iter().filter_map(|entry| match resp::items(entry) {
         [id, Value::Nil] => id.text(),
         _ => None,
     });
@@ -46,12 +44,9 @@ pub(super) fn deleted_ids(reply: &Value) -> Vec<&str> {
 
 /// `None` for an entry that was deleted while it was pending.
 fn entry(value: Value) -> Option<Entry> {
-    let Value::Array(mut parts) = value else {
-        return None;
-    };
-    let (Value::Array(fields), id) = (parts.pop()?, parts.pop()?) else {
-        return None;
-    };
+    let mut parts = resp::array(value)?;
+    let fields = resp::array(parts.pop()?)?;
+    let id = parts.pop()?;
     let text = |value| match value {
         Value::Bulk(text) | Value::Simple(text) => text,
         _ => Vec::new(),

@@ -5,9 +5,12 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
+use super::entries::entries;
 use super::files::{self, Decoding, FileRange};
 use super::job::JobId;
 use super::queue::{Queue, Unreadable};
+use super::replies::lossy;
+use crate::tools::resp;
 use crate::wire::decode::{Decoder, Limits, Value};
 use crate::wire::encode::encode_request;
 
@@ -215,14 +218,9 @@ fn scan(prefix: &str, filter: &[&str], queue: &mut Queue) -> Result<Vec<Vec<u8>>
         let command = ["SCAN", &cursor, "MATCH", &pattern, "COUNT", "1000"];
         let reply = queue.call(&[&command[..], filter].concat());
         let reply = reply.map_err(|error| error.to_string())?;
-        if let Value::Array(reply) = reply
-            && let [next, Value::Array(found)] = &reply[..]
-        {
-            next.text().unwrap_or("0").clone_into(&mut cursor);
-            keys.extend(found.iter().filter_map(|key| match key {
-                Value::Bulk(key) => Some(key.clone()),
-                _ => None,
-            }));
+        if let Some((next, found)) = resp::cursor_and_strings(reply) {
+            cursor = lossy(&next);
+            keys.extend(found);
         }
         if cursor == "0" {
             return Ok(keys.into_iter().collect());
@@ -233,13 +231,7 @@ fn scan(prefix: &str, filter: &[&str], queue: &mut Queue) -> Result<Vec<Vec<u8>>
 /// All entries of a stream, unless it is empty. Entries that are added later are not part of the input.
 fn stream(key: &str, queue: &mut Queue) -> Result<Option<Input>, String> {
     let mut call = |args: &[&str]| queue.call(args).map_err(|error| format!("{key}: {error}"));
-    let id = |reply: Value| match reply {
-        Value::Array(entries) => match entries.into_iter().next() {
-            Some(Value::Array(entry)) => Some(entry.first()?.text()?.to_owned()),
-            _ => None,
-        },
-        _ => None,
-    };
+    let id = |reply| entries(reply).pop().map(|entry| entry.id);
     let first = id(call(&["XRANGE", key, "-", "+", "COUNT", "1"])?);
     let last = id(call(&["XREVRANGE", key, "+", "-", "COUNT", "1"])?);
     Ok(first.zip(last).map(|(first, last)| Input::Stream {

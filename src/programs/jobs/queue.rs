@@ -39,6 +39,7 @@ use crate::client::Client;
 use crate::client::builder::Builder;
 use crate::client::error::{Cause, Error};
 use crate::compact::{CollectMap, CompactSort};
+use crate::tools::resp;
 use crate::wire::decode::Value;
 
 /// After this time without a sign of life from its worker, a task is taken over.
@@ -485,13 +486,9 @@ impl Queue {
             .iter()
             .flat_map(|lease| [&lease.consumer, &lease.entry]);
         let args: Vec<&[u8]> = args.map(String::as_bytes).collect();
-        match self.eval(scripts::RENEW, &keys, &args)? {
-            Value::Array(lost) => Ok(lost
-                .iter()
-                .filter_map(|it| Some(it.text()?.to_owned()))
-                .collect()),
-            _ => Ok(Vec::new()),
-        }
+        let reply = self.eval(scripts::RENEW, &keys, &args)?;
+        let lost = resp::items(&reply).iter().filter_map(Value::text);
+        Ok(lost.map(str::to_owned).collect())
     }
 
     /// Stores a part of an output that is not finished yet. It expires.
@@ -624,9 +621,7 @@ impl Queue {
     /// Returns one result again.
     pub(super) fn result(&mut self, job: &JobId, entry: &str) -> Result<Option<TaskResult>, Error> {
         let reply = self.call(&["XRANGE", &job.key("results"), entry, entry])?;
-        let Value::Array(mut found) = reply else {
-            return Ok(None);
-        };
+        let mut found = resp::array(reply).unwrap_or_default();
         Ok(found.pop().and_then(entry_of).and_then(result))
     }
 
@@ -638,10 +633,7 @@ impl Queue {
         number: u64,
     ) -> Result<Option<Vec<u8>>, Error> {
         let key = job.part_key(&output.prefix, number);
-        match self.call(&["GET", &key])? {
-            Value::Bulk(part) => Ok(Some(part)),
-            _ => Ok(None),
-        }
+        self.call(&["GET", &key]).map(resp::string)
     }
 
     /// Returns the messages of all tasks or one: its number, a reason if an attempt has failed, and the text.

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use super::entries::of_stream;
 use crate::client::error::{Cause, Error, ErrorClass, classify};
+use crate::tools::resp;
 use crate::wire::decode::Value;
 
 /// Whether a later attempt can succeed.
@@ -70,23 +72,13 @@ pub(super) fn fields(value: Value) -> BTreeMap<String, Vec<u8>> {
 pub(super) type Entry = (String, BTreeMap<String, Vec<u8>>);
 
 pub(super) fn entry_of(value: Value) -> Option<Entry> {
-    let Value::Array(mut entry) = value else {
-        return None;
-    };
+    let mut entry = resp::array(value)?;
     let content = entry.pop()?;
     Some((entry.pop()?.text()?.to_owned(), fields(content)))
 }
 
 /// The entries in a reply to XREAD or XREADGROUP for one stream.
 pub(super) fn entries(value: Value) -> Vec<Entry> {
-    let Value::Array(mut streams) = value else {
-        return Vec::new();
-    };
-    match streams.pop() {
-        Some(Value::Array(mut stream)) => match stream.pop() {
-            Some(Value::Array(entries)) => entries.into_iter().filter_map(entry_of).collect(),
-            _ => Vec::new(),
-        },
-        _ => Vec::new(),
-    }
+    let all = of_stream(value).and_then(resp::array).unwrap_or_default();
+    all.into_iter().filter_map(entry_of).collect()
 }

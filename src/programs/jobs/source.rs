@@ -5,6 +5,7 @@
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};
 
+use super::entries::entries;
 use super::files::FileRange;
 use super::input::Input;
 use super::queue::Queue;
@@ -123,37 +124,18 @@ fn write_entries(
             b"COUNT",
             b"1000",
         ];
-        let Value::Array(entries) = queue.call(&words).map_err(io::Error::other)? else {
+        let reply @ Value::Array(_) = queue.call(&words).map_err(io::Error::other)? else {
             return Err(io::Error::other("unexpected reply to XRANGE"));
         };
         let mut end = None;
-        for entry in &entries {
-            let Value::Array(entry) = entry else {
-                continue;
-            };
-            let [id, Value::Array(fields)] = &entry[..] else {
-                continue;
-            };
-            let words: Vec<&[u8]> = fields.iter().map(bytes).collect();
-            let mut line = match words.chunks(2).find(|field| field[0] == b"line") {
-                Some(field) => field[1].to_vec(),
-                None => words.join(&b'\t'),
-            };
-            line.push(b'\n');
-            out.write_all(&line)?;
-            end = id.text();
+        for entry in entries(reply) {
+            out.write_all(&entry.line)?;
+            end = Some(entry.id);
         }
         // No range can begin after the highest possible id.
-        match end.filter(|id| *id != last) {
+        match end.filter(|id| id != last) {
             Some(id) => start = format!("({id}"),
             None => return Ok(()),
         }
-    }
-}
-
-fn bytes(value: &Value) -> &[u8] {
-    match value {
-        Value::Bulk(text) | Value::Simple(text) => text,
-        _ => b"",
     }
 }
