@@ -58,7 +58,8 @@ pub(super) fn run(args: &[String]) -> Result<(), Failure> {
     }
 }
 
-fn find(job: &JobId, queue: &mut Queue) -> Result<Job, Failure> {
+/// Reads the state of a job that must exist.
+pub(super) fn find(job: &JobId, queue: &mut Queue) -> Result<Job, Failure> {
     let state = queue.job(job)?;
     state.ok_or_else(|| {
         Failure::error(format!(

@@ -17,7 +17,7 @@ use signal_hook::iterator::Signals;
 use super::files::Decoding;
 use super::job::{Job, JobId};
 use super::keys::KeyWriter;
-use super::manage::failures;
+use super::manage::{failures, find};
 use super::queue::Queue;
 use super::results::Results;
 use super::submit::{NewJob, POLL_INTERVAL, Plan, finished, start_reduce};
@@ -42,24 +42,6 @@ enum Target {
     Keys(Box<KeyWriter>),
 }
 
-impl Write for Target {
-    fn write(&mut self, data: &[u8]) -> io::Result<usize> {
-        match self {
-            Target::Stdout(out) => out.write(data),
-            Target::File(out, _) => out.write(data),
-            Target::Keys(out) => out.write(data),
-        }
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        match self {
-            Target::Stdout(out) => out.flush(),
-            Target::File(out, _) => out.flush(),
-            Target::Keys(out) => out.flush(),
-        }
-    }
-}
-
 impl Target {
     fn new(matches: &Matches, config: &Builder) -> Result<Target, Failure> {
         match (matches.opt_str("output"), matches.opt_str("into")) {
@@ -79,6 +61,14 @@ impl Target {
         match self {
             Target::File(file, path) => file.finish().map_err(|error| unwritable(&path, &error)),
             Target::Stdout(_) | Target::Keys(_) => Ok(()),
+        }
+    }
+
+    fn writer(&mut self) -> &mut dyn Write {
+        match self {
+            Target::Stdout(out) => out,
+            Target::File(out, _) => out,
+            Target::Keys(out) => out,
         }
     }
 }
@@ -261,21 +251,16 @@ impl Map {
             self.deliver(&source, keys)?;
             keys.begin_storing()?;
         }
-        self.deliver(&source, target)
+        self.deliver(&source, target.writer())
     }
 
     /// The state of a job that is running.
     fn state(&mut self, job: &JobId) -> Result<Job, Failure> {
         let id = job.as_str();
-        match self.queue.job(job)? {
-            None => Err(Failure::error(format!(
-                "there is no job {id}: marline jobs lists them"
-            ))),
-            Some(state) if state.is_running() => Ok(state),
-            Some(state) if state.is_cancelled() => {
-                Err(Failure::error(format!("{id} was cancelled")))
-            }
-            Some(_) => Err(Failure::error(format!(
+        match find(job, &mut self.queue)? {
+            state if state.is_running() => Ok(state),
+            state if state.is_cancelled() => Err(Failure::error(format!("{id} was cancelled"))),
+            _ => Err(Failure::error(format!(
                 "the results of {id} were already delivered"
             ))),
         }
@@ -303,7 +288,7 @@ impl Map {
     }
 
     /// Writes the results of a job in the order of its tasks, as they arrive.
-    fn deliver(&mut self, job: &JobId, target: &mut impl Write) -> Result<(), Failure> {
+    fn deliver(&mut self, job: &JobId, target: &mut dyn Write) -> Result<(), Failure> {
         let mut results = Results::new(job);
         let (mut state, mut failed) = (Job::default(), 0);
         loop {

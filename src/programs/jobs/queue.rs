@@ -80,6 +80,29 @@ fn jobs_key(owner: &Owner) -> String {
     owner.key("jobs")
 }
 
+/// The keys of the scripts that end or repeat a task: the queue, and the state, results and inputs of the job.
+fn script_keys(job: &JobId) -> [String; 4] {
+    [
+        tasks_key(job.program()),
+        job.key("job"),
+        job.key("results"),
+        job.key("inputs"),
+    ]
+}
+
+/// The error for an error reply within a pipeline. If it is temporary, the pipeline is repeated.
+fn pipeline_error(client: &Client, text: Vec<u8>) -> Error {
+    let node = client.node().to_owned();
+    match is_temporary_reply(&text) {
+        true => Error::UnknownOutcome {
+            node,
+            cause: Cause::ErrorReply(text),
+            replies: Vec::new(),
+        },
+        false => Error::Rejected { node, text },
+    }
+}
+
 /// An entry of the stream of tasks that a worker has taken. [`Queue::load`] returns its task.
 #[derive(Debug)]
 pub(super) struct Claim {
@@ -218,16 +241,8 @@ impl Queue {
                 if text.starts_with(b"WRONGTYPE") {
                     return Ok(Some(at));
                 }
-                let node = client.node().to_owned();
-                if is_temporary_reply(&text) {
-                    return Err(Error::UnknownOutcome {
-                        node,
-                        cause: Cause::ErrorReply(text),
-                        replies: Vec::new(),
-                    });
-                }
-                if unreadable == Unreadable::Fails {
-                    return Err(Error::Rejected { node, text });
+                if is_temporary_reply(&text) || unreadable == Unreadable::Fails {
+                    return Err(pipeline_error(client, text));
                 }
             }
             Ok(None)
@@ -245,16 +260,7 @@ impl Queue {
                 Value::Error(text) => Some(text),
                 _ => None,
             });
-            let node = client.node().to_owned();
-            match error {
-                Some(text) if is_temporary_reply(&text) => Err(Error::UnknownOutcome {
-                    node,
-                    cause: Cause::ErrorReply(text),
-                    replies: Vec::new(),
-                }),
-                Some(text) => Err(Error::Rejected { node, text }),
-                None => Ok(()),
-            }
+            error.map_or(Ok(()), |text| Err(pipeline_error(client, text)))
         })
     }
 
@@ -426,13 +432,14 @@ impl Queue {
     /// Returns the task of an entry in the stream of `program`. Removes the entry instead if its job has ended, or has
     /// not added it.
     pub(super) fn load(&mut self, program: &str, claim: &Claim) -> Result<Option<Task>, Error> {
+        const NO_JOB: &str = "no job has added it";
         let (entry, fields) = &claim.entry;
         let job = fields
             .get("job")
             .and_then(|id| JobId::parse(&lossy(id)).ok());
         let job = job.filter(|job| job.program() == program);
         let (Some(job), Some(number)) = (job, number::<u64>(fields, "task")) else {
-            return self.remove_entry(program, entry).map(|()| None);
+            return self.remove_entry(program, entry, NO_JOB).map(|()| None);
         };
         let reply = self.eval(
             scripts::LOAD,
@@ -448,7 +455,7 @@ impl Queue {
             }
             // A job of 0.14.0 has its inputs in the entries.
             ([Value::Int(failures), _, Value::Int(1)], Some(input)) => (*failures, input.clone()),
-            _ => return self.remove_entry(program, entry).map(|()| None),
+            _ => return self.remove_entry(program, entry, NO_JOB).map(|()| None),
         };
         Ok(Some(Task {
             entry: entry.clone(),
@@ -461,9 +468,9 @@ impl Queue {
         }))
     }
 
-    fn remove_entry(&mut self, program: &str, entry: &str) -> Result<(), Error> {
+    fn remove_entry(&mut self, program: &str, entry: &str, reason: &str) -> Result<(), Error> {
         let key = tasks_key(program);
-        log::warn!("removing the entry {entry} of {key}: no job has added it");
+        log::warn!("removing the entry {entry} of {key}: {reason}");
         self.eval(scripts::REMOVE_ENTRY, &[&key], &[entry.as_bytes()])
             .map(drop)
     }
@@ -471,10 +478,7 @@ impl Queue {
     /// Removes an entry whose job is [damaged](super::replies::is_damaged_job), and so cannot record a result for it.
     pub(super) fn abandon(&mut self, program: &str, claim: &Claim) -> Result<(), Error> {
         let (entry, _) = &claim.entry;
-        let key = tasks_key(program);
-        log::warn!("removing the entry {entry} of {key}: a key of its job is damaged");
-        self.eval(scripts::REMOVE_ENTRY, &[&key], &[entry.as_bytes()])
-            .map(drop)
+        self.remove_entry(program, entry, "a key of its job is damaged")
     }
 
     /// Renews the leases of running tasks. Returns the entries that belong to others, or to a cancelled job.
@@ -522,12 +526,7 @@ impl Queue {
         output: &Output,
         consumer: &str,
     ) -> Result<(bool, Option<Claim>), Error> {
-        let keys = [
-            tasks_key(task.job.program()),
-            task.job.key("job"),
-            task.job.key("results"),
-            task.job.key("inputs"),
-        ];
+        let keys = script_keys(&task.job);
         let keys = keys.each_ref().map(String::as_str);
         let (number, parts) = (task.number.to_string(), output.parts.to_string());
         let mut args = [
@@ -598,15 +597,14 @@ impl Queue {
             KEPT_SECONDS.as_bytes(),
             silence.as_bytes(),
         ];
-        let keys = [
-            tasks_key(task.job.program()),
-            task.job.key("job"),
-            task.job.key("results"),
-            task.job.key("inputs"),
-            task.job.key("log"),
-        ];
-        self.eval(scripts::FAIL, &keys.each_ref().map(String::as_str), &args)
-            .map(drop)
+        let [tasks, job, results, inputs] = script_keys(&task.job);
+        let log = task.job.key("log");
+        self.eval(
+            scripts::FAIL,
+            &[&tasks, &job, &results, &inputs, &log],
+            &args,
+        )
+        .map(drop)
     }
 
     /// Returns results after the entry `after`, and waits up to a second for one.
@@ -688,12 +686,7 @@ impl Queue {
 
     /// Repeats the tasks that were set aside. Returns their number, or `None` if the job was cancelled.
     pub(super) fn retry(&mut self, job: &JobId) -> Result<Option<u64>, Error> {
-        let keys = [
-            tasks_key(job.program()),
-            job.key("job"),
-            job.key("results"),
-            job.key("inputs"),
-        ];
+        let keys = script_keys(job);
         let keys = keys.each_ref().map(String::as_str);
         let reply = self.eval(scripts::RETRY, &keys, &[job.as_str().as_bytes()])?;
         match reply {
@@ -731,11 +724,7 @@ impl Queue {
 
     /// Removes the consumers of workers that were killed long ago.
     pub(super) fn remove_old_consumers(&mut self, program: &str) -> Result<(), Error> {
-        let reply = self.call(&["XINFO", "CONSUMERS", &tasks_key(program), "workers"])?;
-        let Value::Array(consumers) = reply else {
-            return Ok(());
-        };
-        for consumer in consumers.into_iter().map(fields) {
+        for consumer in self.consumers(program)?.into_iter().map(fields) {
             let idle = number::<u128>(&consumer, "idle").unwrap_or_default();
             if idle > CONSUMER_IDLE_MAX.as_millis() {
                 self.leave(program, &lossy(&consumer["name"]))?;
@@ -746,15 +735,18 @@ impl Queue {
 
     /// Whether any worker offers a program: it has asked for tasks in the last seconds, or runs one.
     pub(super) fn has_workers(&mut self, program: &str) -> Result<bool, Error> {
-        let reply = self.call(&["XINFO", "CONSUMERS", &tasks_key(program), "workers"])?;
-        let Value::Array(consumers) = reply else {
-            return Ok(false);
-        };
+        let consumers = self.consumers(program)?;
         let is_live = |fields: BTreeMap<String, Vec<u8>>| {
             let idle: Option<u128> = number(&fields, "idle");
             idle.is_some_and(|idle| idle < SILENCE.as_millis())
         };
         Ok(consumers.into_iter().map(fields).any(is_live))
+    }
+
+    /// What XINFO reports on each worker of the program.
+    fn consumers(&mut self, program: &str) -> Result<Vec<Value>, Error> {
+        let reply = self.call(&["XINFO", "CONSUMERS", &tasks_key(program), "workers"])?;
+        Ok(resp::array(reply).unwrap_or_default())
     }
 
     /// Removes a consumer unless it has a task.

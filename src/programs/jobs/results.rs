@@ -71,7 +71,7 @@ impl Results {
         &self,
         output: &Output,
         queue: &mut Queue,
-        out: &mut impl Write,
+        out: &mut dyn Write,
     ) -> io::Result<()> {
         for number in 0..output.parts {
             let part = queue
