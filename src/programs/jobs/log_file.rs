@@ -23,7 +23,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use super::copies;
 use super::lines::{LINE_BYTES_MAX, LINES_MAX, too_long};
@@ -31,6 +31,7 @@ use super::rotation::{self, Candidate, Content, modified_ns};
 use crate::compact::CompactSort;
 use crate::text::Encoding;
 use crate::tools::compression::Compression;
+use crate::tools::unix_time;
 
 /// How long nothing is added to a rotated file before the next one is read.
 const ROTATION_TIME: Duration = Duration::from_secs(2);
@@ -182,11 +183,11 @@ impl LogFile {
             exhausted_at: None,
             was_truncated_at_end: false,
         };
-        let now = SystemTime::now().duration_since(UNIX_EPOCH);
+        let now = unix_time();
         log.find()?;
         // The first file may be rotated before it is found.
         if log.position == Position::default() {
-            log.position.modified_ns = now.unwrap_or_default().as_nanos() as i128;
+            log.position.modified_ns = now.as_nanos() as i128;
         }
         Ok(log)
     }

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::io::{self, ErrorKind, Write};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use super::job::{Job, JobId};
 use super::queue::Queue;
@@ -13,6 +13,7 @@ use super::{Failure, arguments, texts};
 use crate::client::error::Error;
 use crate::compact::CollectMap;
 use crate::tools::output::{counted, print_report};
+use crate::tools::unix_time;
 
 const PATIENCE: Duration = Duration::from_secs(10);
 
@@ -85,10 +86,9 @@ fn state(job: &Job) -> &str {
 }
 
 fn age(job: &Job) -> String {
-    let now = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
-    let seconds = now.as_secs().saturating_sub(job.number("created") / 1000);
+    let seconds = unix_time()
+        .as_secs()
+        .saturating_sub(job.number("created") / 1000);
     match seconds {
         0..=119 => format!("{seconds} s"),
         120..=7199 => format!("{} min", seconds / 60),

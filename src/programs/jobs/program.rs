@@ -17,7 +17,7 @@ use std::path::Path;
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -28,6 +28,7 @@ use rustix::process::{WaitId, WaitIdOptions, waitid};
 
 use super::buffering::{self, Bursts, Printed};
 use super::terminal;
+use crate::tools::lock;
 
 /// Length of the end of stderr that is kept.
 pub const STDERR_BYTES_MAX: usize = 64 << 10;
@@ -507,10 +508,6 @@ impl Guard {
             self.stdin = None;
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

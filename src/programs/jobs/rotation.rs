@@ -13,13 +13,15 @@
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, Read};
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::{DirEntryExt, FileExt, MetadataExt};
+use std::os::unix::fs::{DirEntryExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
 use super::series::Series;
 use crate::compact::CompactSort;
+use crate::disk::real;
 use crate::tools::compression::{Compression, MAGIC_BYTES};
+use crate::tools::files::directory_of;
 
 /// Digits of a date. A shorter number before the extension may be that of a process.
 const DATE_DIGITS: usize = 8;
@@ -118,12 +120,8 @@ fn name_of(path: &Path) -> String {
 /// The candidates in the directory of a log. `newest`: the name of the file that the log leads to.
 fn beside(log: &Path, read: u64, newest: &str) -> io::Result<Vec<Candidate>> {
     let name = name_of(log);
-    let directory = match log.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => parent,
-        _ => Path::new("."),
-    };
     let mut files = Vec::new();
-    let entries = fs::read_dir(directory)?.collect::<io::Result<Vec<_>>>()?;
+    let entries = fs::read_dir(directory_of(log))?.collect::<io::Result<Vec<_>>>()?;
     let rotated = entries.iter().find(|entry| entry.ino() == read);
     let rotated = rotated.map(|entry| name_of(&entry.path()));
     let rotated = rotated.filter(|it| version(it, &name).is_none());
@@ -287,18 +285,8 @@ impl Content {
         if let Some(content) = &mut self.decompressed {
             return Ok(content.read(offset, count));
         }
-        let (mut bytes, mut length) = (vec![0; count], 0);
-        while length < count {
-            match self
-                .file
-                .read_at(&mut bytes[length..], offset + length as u64)
-            {
-                Ok(0) => break,
-                Ok(more) => length += more,
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
-            }
-        }
+        let mut bytes = vec![0; count];
+        let length = real::read_at(&self.file, offset, &mut bytes)?;
         bytes.truncate(length);
         Ok(bytes)
     }

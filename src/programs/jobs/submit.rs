@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 use std::thread;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use super::files::Decoding;
 use super::input::{self, Input};
@@ -10,6 +10,7 @@ use super::job::{Job, JobId};
 use super::queue::Queue;
 use super::{Failure, blocks, source};
 use crate::client::error::Error;
+use crate::tools::unix_time;
 
 /// Default length of a task.
 const FILE_SPLIT: u64 = 64 << 20;
@@ -38,8 +39,7 @@ pub(super) struct NewJob {
 impl NewJob {
     /// Creates the job without tasks, and the one that gets its results.
     pub(super) fn create(&self, queue: &mut Queue) -> Result<JobId, Error> {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH);
-        let now = now.unwrap_or_default().as_millis() as u64;
+        let now = unix_time().as_millis() as u64;
         let owner = queue.owner()?;
         let job = JobId::new(&self.name, &owner);
         let input = self.sources.join(" ");

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread;
 use std::time::Duration;
 
@@ -23,8 +23,8 @@ use super::{Failure, arguments, source, streams, texts};
 use crate::client::builder::Builder;
 use crate::client::error::Error;
 use crate::machine::systemd;
-use crate::tools::client_options;
 use crate::tools::options::values::reject;
+use crate::tools::{client_options, lock};
 
 /// Time between two renewals of the leases.
 const RENEW_INTERVAL: Duration = Duration::from_secs(2);
@@ -189,7 +189,7 @@ impl Worker {
     }
 
     fn running(&self) -> MutexGuard<'_, BTreeMap<String, (Lease, Arc<AtomicBool>)>> {
-        self.running.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.running)
     }
 
     fn connect(&self) -> Result<Queue, Error> {

@@ -1,18 +1,20 @@
 //! Files that tools write for their user. No other file is changed, and none is left behind except after SIGKILL.
 //! A temporary file is locked while its process lives, so that a later one can [remove](remove_abandoned) it.
 
-use crate::compact::CollectMap;
 use std::collections::BTreeMap;
 use std::fs::{self, File, Metadata};
 use std::io::{self, BufWriter, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, Once, PoisonError};
+use std::sync::{Mutex, MutexGuard, Once};
 use std::thread;
 
 use signal_hook::consts::{SIGHUP, SIGTERM};
 use signal_hook::iterator::Signals;
 use signal_hook::low_level::emulate_default_handler;
+
+use super::lock;
+use crate::compact::CollectMap;
 
 /// Symbolic links that are followed, as in Linux.
 const LINKS_MAX: usize = 40;
@@ -25,7 +27,7 @@ const ATTRIBUTE_BYTES_MAX: usize = 64 << 10;
 static TEMPORARIES: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
 
 fn temporaries() -> MutexGuard<'static, Vec<PathBuf>> {
-    TEMPORARIES.lock().unwrap_or_else(PoisonError::into_inner)
+    lock(&TEMPORARIES)
 }
 
 /// SIGTERM, and SIGHUP unless `nohup` ignores it. On systems without `/proc`, that cannot be determined.
@@ -54,7 +56,7 @@ fn clean_up_on_termination() {
     }
 }
 
-pub(super) fn directory_of(path: &Path) -> &Path {
+pub(crate) fn directory_of(path: &Path) -> &Path {
     let parent = path.parent().filter(|it| !it.as_os_str().is_empty());
     parent.unwrap_or(Path::new("."))
 }

@@ -80,10 +80,11 @@ mod transfer;
 mod unflush;
 
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use crate::directory::opening::kernel_entropy;
 use crate::wire::quote::{Unbalanced, split_command};
 
 const EXIT_OK: i32 = 0;
@@ -163,7 +164,7 @@ fn set_on_termination(flag: &Arc<AtomicBool>) {
 }
 
 /// Time since the Unix epoch.
-fn unix_time() -> Duration {
+pub(crate) fn unix_time() -> Duration {
     let time = SystemTime::now().duration_since(UNIX_EPOCH);
     time.unwrap_or_default()
 }
@@ -171,6 +172,18 @@ fn unix_time() -> Duration {
 /// Milliseconds since the Unix epoch.
 fn unix_ms() -> i64 {
     i64::try_from(unix_time().as_millis()).unwrap_or(i64::MAX)
+}
+
+/// Locks a mutex, even if a thread has panicked while it held the lock.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Returns `count` random bytes of the kernel as hexadecimal digits.
+fn random_hex(count: usize) -> String {
+    let mut bytes = vec![0; count];
+    kernel_entropy()(&mut bytes);
+    base16ct::lower::encode_string(&bytes)
 }
 
 /// The exit code of a tool that has copied everything, or not.

@@ -10,7 +10,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::directory::opening::kernel_entropy;
+use crate::tools::random_hex;
 
 /// The file with the cluster secret.
 const SECRET: &str = "cluster-secret";
@@ -57,12 +57,10 @@ impl Nodes {
 
     /// Without a secret, every process of this machine could connect as a node.
     fn create_secret(&self) -> io::Result<()> {
-        let mut secret = [0; 32];
-        kernel_entropy()(&mut secret);
         let mut options = File::options();
         let options = options.write(true).create_new(true).mode(0o600);
         let mut file = options.open(self.home.join(SECRET))?;
-        file.write_all(base16ct::lower::encode_string(&secret).as_bytes())
+        file.write_all(random_hex(32).as_bytes())
     }
 
     pub(super) fn launch(&mut self, node: usize, options: &[&str]) -> io::Result<()> {

@@ -13,7 +13,7 @@ use super::failure::Failure;
 use super::import::{followers, marker};
 use super::members::{self, text};
 use super::options::Options;
-use super::output::print;
+use super::output::{counted, print};
 use super::recover::survey::{self, Survey};
 use super::spread::report;
 use super::transfer::link::Link;
@@ -81,9 +81,9 @@ pub(super) fn run(options: &Options) -> Result<i32, Failure> {
         };
         out += &format!("{word}  {text}\n         fix: {fix}\n");
     }
-    let count = |level, noun| match findings.iter().filter(|it| it.level == level).count() {
-        1 => format!("1 {noun}"),
-        count => format!("{count} {noun}s"),
+    let count = |level, noun| {
+        let of_level = findings.iter().filter(|it| it.level == level);
+        counted(of_level.count() as u64, noun)
     };
     let dangers = count(Level::Danger, "danger");
     out += &format!(

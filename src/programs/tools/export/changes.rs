@@ -10,7 +10,7 @@
 //! A source that has restarted without its data fails the export: a pass would delete the keys of the target.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -23,6 +23,7 @@ use crate::compact::CollectMap;
 use crate::tools::connection::{Connection, Reply, Target, WAKE_INTERVAL};
 use crate::tools::failure::ConnectionError;
 use crate::tools::failure::Failure;
+use crate::tools::lock;
 use crate::tools::members::{self, Replica};
 use crate::tools::transfer::data_id::DataId;
 use crate::tools::transfer::link::{Gate, REPLY_TIMEOUT, RETRY_PAUSE};
@@ -204,7 +205,7 @@ impl<'o> Changes<'o> {
     }
 
     fn state(&self) -> MutexGuard<'_, State<'o>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     /// For a standby: fails unless the source still has the mark and the positions, and at once if it is replaced.

@@ -14,14 +14,14 @@
 //! the catalog then follows its writes at intervals. A missing permission ends the attempt instead.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use crate::catalog::standby::Record;
 use crate::catalog::standby_mark::REVERTED;
 use crate::tools::connection::Reply;
 use crate::tools::failure::ConnectionError;
-use crate::tools::unix_ms;
+use crate::tools::{lock, unix_ms};
 use crate::topology::map::META;
 
 const COMMAND: &str = "REPL STANDBY MARK";
@@ -104,7 +104,7 @@ impl Mark {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     pub(super) fn acknowledged(&self) -> Acknowledged {
@@ -222,7 +222,7 @@ impl Mark {
 
     /// Returns why the leader refuses marks. It is asked only at intervals.
     fn probe(&self, call: Call<'_>) -> Result<Option<String>, ConnectionError> {
-        let mut last = self.probe.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = lock(&self.probe);
         if let Some((at, refusal)) = &*last
             && at.elapsed() < PROBE_INTERVAL
         {

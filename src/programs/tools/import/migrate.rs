@@ -5,7 +5,7 @@
 //! thread, and changes only the keys of its slots.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Instant;
 
@@ -33,7 +33,7 @@ use crate::tools::transfer::losses::{self, Losses};
 use crate::tools::transfer::slots::Slots;
 use crate::tools::transfer::verify::Verifier;
 use crate::tools::transfer::writer::Writer;
-use crate::tools::{Tool, exit_code, interrupt_flag, set_on_termination};
+use crate::tools::{Tool, exit_code, interrupt_flag, lock, set_on_termination};
 use crate::wire::decode::Value;
 use crate::wire::rdb::error::{RdbError, UNREADABLE};
 use crate::wire::rdb::{Event, Rdb};
@@ -301,8 +301,7 @@ impl<'o> Migrator<'_, 'o> {
 
     /// The copies of a cluster's masters share the libraries, so only the first one deletes them.
     fn delete_old_libraries(&self, applier: &mut Applier<'o>) -> Result<(), Failure> {
-        let has_old = self.shared.has_old_libraries.lock();
-        let mut has_old = has_old.unwrap_or_else(PoisonError::into_inner);
+        let mut has_old = lock(&self.shared.has_old_libraries);
         if *has_old || applier.slots == Slots::All {
             applier.writer.delete_libraries()?;
             *has_old = false;

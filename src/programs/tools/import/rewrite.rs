@@ -103,12 +103,15 @@ pub(super) fn rewrite(command: OwnedArgs, expiries: &mut Expiries) -> Vec<OwnedA
         b"bitroarop" => Some(with_word(args, 0, b"BITOP")),
         b"xadd" | b"xtrim" => return stream_commands(args),
         // Each master of a cluster sends the same library, and the command may be repeated.
-        b"function" if is(args, 1, "LOAD") && args.len() == 3 => {
-            Some(joined([args.at(0), args.at(1), b"REPLACE", args.at(2)]))
-        }
-        b"function" if is(args, 1, "RESTORE") && !is(args, 3, "FLUSH") => {
-            Some(joined(args.take(3).iter().chain([b"REPLACE".as_slice()])))
-        }
+        b"function" if is(args, 1, "LOAD") && args.len() == 3 => Some(OwnedArgs::from_iter([
+            args.at(0),
+            args.at(1),
+            b"REPLACE",
+            args.at(2),
+        ])),
+        b"function" if is(args, 1, "RESTORE") && !is(args, 3, "FLUSH") => Some(
+            OwnedArgs::from_iter(args.take(3).iter().chain([b"REPLACE".as_slice()])),
+        ),
         _ => None,
     };
     vec![changed.unwrap_or(command)]
@@ -124,7 +127,7 @@ pub(super) fn definition(args: Args<'_>) -> Option<OwnedArgs> {
     let name = match verb.to_ascii_uppercase().as_slice() {
         // The source has sent a DEL for each document that it has deleted.
         b"_DROPINDEXIFX" | b"_DROPIFX" if is(args, 2, "_FORCEKEEPDOCS") => {
-            return Some(joined([b"FT.DROPINDEX", index]));
+            return Some(OwnedArgs::from_iter([b"FT.DROPINDEX", index]));
         }
         b"CREATE" | b"_CREATEIFNX" => "FT.CREATE",
         b"ALTER" | b"_ALTERIFNX" => "FT.ALTER",
@@ -158,21 +161,15 @@ fn after(args: Args<'_>, from: usize, word: &str) -> Option<usize> {
         .map(|at| at + 1)
 }
 
-fn joined<'w>(words: impl IntoIterator<Item = &'w [u8]>) -> OwnedArgs {
-    let mut all = OwnedArgs::default();
-    words.into_iter().for_each(|word| all.push(word));
-    all
-}
-
 fn with_word(args: Args<'_>, position: usize, word: &[u8]) -> OwnedArgs {
     let words = args.iter().enumerate();
-    joined(words.map(|(at, own)| if at == position { word } else { own }))
+    OwnedArgs::from_iter(words.map(|(at, own)| if at == position { word } else { own }))
 }
 
 /// EXPIRE and its relatives as PEXPIREAT.
 fn expire(args: Args<'_>, form: Form, expiries: &mut Expiries) -> Option<OwnedArgs> {
     let time = form.of_key(args.get(2)?, expiries)?;
-    Some(joined([b"PEXPIREAT", args.at(1), &time]))
+    Some(OwnedArgs::from_iter([b"PEXPIREAT", args.at(1), &time]))
 }
 
 /// HEXPIRE and its relatives as HPEXPIREAT.
@@ -188,7 +185,13 @@ fn expire_fields(args: Args<'_>, form: Form, expiries: &mut Expiries) -> Option<
 /// SETEX or PSETEX as SET.
 fn set_ex(args: Args<'_>, form: Form, expiries: &mut Expiries) -> Option<OwnedArgs> {
     let time = form.of_key(args.get(2)?, expiries)?;
-    Some(joined([b"SET", args.at(1), args.get(3)?, b"PXAT", &time]))
+    Some(OwnedArgs::from_iter([
+        b"SET",
+        args.at(1),
+        args.get(3)?,
+        b"PXAT",
+        &time,
+    ]))
 }
 
 /// The position and the form of the time among the options from `from` on.
@@ -287,7 +290,7 @@ fn stream_commands(args: Args<'_>) -> Vec<OwnedArgs> {
     let fields = entry.skip(1).iter().zip(entry.skip(2).iter()).step_by(2);
     let message = idempotency.and_then(|words| words.get(2));
     let message = message.map_or_else(|| name_of_content(fields).to_vec(), <[u8]>::to_vec);
-    let record = joined([b"XIDMPRECORD", args.at(1), producer, &message, id]);
+    let record = OwnedArgs::from_iter([b"XIDMPRECORD", args.at(1), producer, &message, id]);
     vec![kept, record]
 }
 
@@ -345,7 +348,7 @@ mod tests {
             ("FUNCTION LOAD code", "FUNCTION LOAD REPLACE code"),
         ] {
             let words = |line: &str| {
-                joined(
+                OwnedArgs::from_iter(
                     line.split(' ')
                         .map(|it| if it == "T" { &later } else { it }.as_bytes()),
                 )

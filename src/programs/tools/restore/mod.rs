@@ -7,9 +7,7 @@ use std::fmt::Display;
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
-use super::EXIT_OK;
 use super::backup::verify;
 use super::history::time;
 use super::import::restore::Restore;
@@ -17,6 +15,7 @@ use super::offline::{CommandLine, ToolError, open_keyrings, print, run_tool, usa
 use super::options::{Mode, connection_options, table, values};
 use super::output::only_report;
 use super::streams::Input;
+use super::{EXIT_OK, random_hex, unix_ms};
 use crate::config::environment;
 use crate::directory::backup::{self, Backup};
 use crate::directory::catalog_file;
@@ -142,8 +141,10 @@ fn restore_file(line: &CommandLine) -> Result<i32, ToolError> {
     let mut files = shown.clone();
     if let Some(keyring) = keyrings.first() {
         let is_new = !Path::new(keyring).exists();
-        target.keys =
-            Some(opening::open_keyring(Path::new(keyring), true, now_ms()).map_err(unchanged)?);
+        target.keys = Some(
+            opening::open_keyring(Path::new(keyring), true, unix_ms().cast_unsigned())
+                .map_err(unchanged)?,
+        );
         if is_new {
             print(&format!(
                 "created the keyring {keyring}: keep a copy of it, the data cannot be read without it"
@@ -196,7 +197,7 @@ fn open_data(
         .is_some_and(|path| !Path::new(path).exists());
     let keyrings = open_keyrings(&keyrings[is_first_new.into()..])?;
     if let Some(until_ms) = until_ms {
-        if until_ms > now_ms() {
+        if until_ms > unix_ms().cast_unsigned() {
             let until = time::format(until_ms);
             // The result would be the latest state, with the mistake that the restore is to undo.
             return Err(format!(
@@ -250,7 +251,9 @@ fn until_ms(line: &CommandLine) -> Result<Option<u64>, ToolError> {
                 "--until requires the data directory of a node; a backup has only one moment",
             ))
         }
-        Some(text) => time::parse(&text, now_ms()).map(Some).map_err(usage_error),
+        Some(text) => time::parse(&text, unix_ms().cast_unsigned())
+            .map(Some)
+            .map_err(usage_error),
         None if line.argument("FILE")?.is_dir() || matches.opt_present("incomplete") => {
             Err(usage_error(
                 "a data directory and --incomplete require --until TIME; marline history DIR lists times",
@@ -297,17 +300,9 @@ fn require_outside(backup: &Path, directory: &Path) -> Result<(), String> {
 }
 
 fn new_identity(shards: u16) -> Identity {
-    let mut random = [0; NAME_CHARS / 2];
-    opening::kernel_entropy()(&mut random);
     Identity {
         shards,
-        node: base16ct::lower::encode_string(&random),
+        node: random_hex(NAME_CHARS / 2),
         seed: opening::kernel_seed(),
     }
-}
-
-#[expect(clippy::disallowed_methods, reason = "the tool has no reactor")]
-fn now_ms() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    since.map_or(0, |since| since.as_millis() as u64)
 }

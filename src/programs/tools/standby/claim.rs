@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::process::exit;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,6 @@ use super::lag::LagReports;
 use super::ledger::Ledger;
 use super::site::Site;
 use crate::catalog::standby::{CLIENT_PREFIX, FENCE_KEY, Handover, Phase, Record};
-use crate::tools::EXIT_OK;
 use crate::tools::connection::Connection;
 use crate::tools::export::changes::Changes;
 use crate::tools::export::keeper::{Keeper, Round};
@@ -23,6 +22,7 @@ use crate::tools::options::standby::Serving;
 use crate::tools::transfer::late_writes::ConnectionNumbers;
 use crate::tools::transfer::link::{Gate, Link, RETRY_PAUSE};
 use crate::tools::transfer::reader::Name;
+use crate::tools::{EXIT_OK, lock};
 
 const LOST_INDEX: &str =
     "it lacks a search index or the producers of a stream, which the output of the service names";
@@ -235,10 +235,6 @@ impl<'c, 'o> Claim<'c, 'o> {
         let now_ms = reading.now_ms;
         reading.record.is_some_and(|it| it.is_awaited(now_ms))
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// A message as a record can store it.

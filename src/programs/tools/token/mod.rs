@@ -5,12 +5,11 @@ use std::path::Path;
 
 use jiff::Timestamp;
 
-use super::EXIT_OK;
 use super::offline::{CommandLine, ToolError, run_tool, usage_error};
 use super::options::table;
+use super::{EXIT_OK, random_hex};
 use crate::access::revoked::LIFETIME_MAX;
 use crate::access::token::{Grant, TokenKeys};
-use crate::directory::opening::kernel_entropy;
 
 const USAGE: &str = "\
 Usage: marline token --user NAME --scope SCOPE --key-file FILE [options]
@@ -55,7 +54,7 @@ fn print_token(line: &CommandLine) -> Result<i32, ToolError> {
         user: &user,
         scope: &scope,
         audience: &given("audience").unwrap_or_else(|| "marline".to_owned()),
-        id: &random_id(),
+        id: &random_hex(16),
         valid: [now, now + ttl],
     };
     let keys = TokenKeys::read(Path::new(&file))?;
@@ -76,12 +75,6 @@ fn parse_ttl(text: &str) -> Option<u64> {
     };
     let seconds = number.parse::<u64>().ok()?.checked_mul(unit)?;
     (1..=LIFETIME_MAX).contains(&seconds).then_some(seconds)
-}
-
-fn random_id() -> String {
-    let mut bytes = [0; 16];
-    kernel_entropy()(&mut bytes);
-    base16ct::lower::encode_string(&bytes)
 }
 
 #[cfg(test)]
