@@ -37,6 +37,7 @@ use crate::client::membership::Membership;
 use crate::client::stream::{IdleState, Stream};
 use crate::config::address::Address;
 use crate::tls;
+use crate::topology::map::Map;
 use crate::wire::decode::{Decoder, Limits, Value};
 use crate::wire::encode::encode_request;
 use crate::wire::reply::ReplyFormat;
@@ -298,12 +299,23 @@ impl<'o> Target<'o> {
     }
 
     /// Each address at which a connection may be opened, in order.
-    fn alternatives(&self) -> Vec<Target<'o>> {
+    pub(super) fn alternatives(&self) -> Vec<Target<'o>> {
         if self.address.is_some() || self.is_single() {
             return vec![self.clone()];
         }
+        self.nodes().collect()
+    }
+
+    /// A target for each address in the options.
+    pub(super) fn nodes(&self) -> impl Iterator<Item = Target<'o>> {
         let nodes = self.options.nodes.iter();
         let addresses = nodes.filter_map(|(host, port)| Address::new(host, *port));
+        addresses.map(|it| self.with_address(it))
+    }
+
+    /// A target for each member of a cluster, with the same login.
+    pub(super) fn members(&self, map: &Map) -> Vec<Target<'o>> {
+        let addresses = map.nodes.values().map(|it| it.address.clone());
         addresses.map(|it| self.with_address(it)).collect()
     }
 

@@ -38,7 +38,7 @@ pub(super) fn run(options: &Options, request: &Unflush) -> Result<i32, Failure> 
     let keyrings = open_keyrings(&request.keyrings).map_err(Failure::error)?;
     let target = Target::new(options)?;
     // Ctrl-C may end the process at any time: the nodes then remove their copies.
-    let source = Source::find(options, &target, None, &Arc::default())?;
+    let source = Source::find(&target, None, &Arc::default())?;
     let holders = past::holders(&source)?;
     let parts = holders.iter().flat_map(|it| &it.flushes).map(|it| &it.part);
     let all = flushes::join(parts.collect(), true);

@@ -50,8 +50,7 @@ pub(in crate::tools) fn holders<'o>(source: &Source<'o>) -> Result<Vec<Holder<'o
             let target = source.target.with_default_timeout(members::TIMEOUT);
             _ = source.open(&target).map(|mut it| it.call(&["DBSIZE"]));
             let map = members::map(&mut source.open(&source.target)?)?;
-            let addresses = map.nodes.into_values().map(|it| it.address);
-            addresses.map(|it| source.target.with_address(it)).collect()
+            source.target.members(&map)
         }
         false => vec![source.target.clone()],
     };

@@ -44,7 +44,7 @@ pub(in crate::tools) fn run(options: &Options, backups: &Backups) -> Result<i32,
     let target = Target::new(options)?;
     if backups.every_s.is_none() && backups.keep.is_none() {
         let output = Output::begin(path)?;
-        let source = Source::find(options, &target, None, &interrupt)?;
+        let source = Source::find(&target, None, &interrupt)?;
         return fetch::store(&source, output, &keyrings, || Ok(())).map(|()| EXIT_OK);
     }
     let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
@@ -105,7 +105,7 @@ fn add(
     let target = Target::of_service(options)?.with_default_timeout(timeout);
     let mut directory = Directory::read(&backups.path, at_s)?;
     let former = directory.source_id.or(*last_id);
-    let source = Source::find(options, &target, former, interrupt)?;
+    let source = Source::find(&target, former, interrupt)?;
     let (id, is_expected) = (
         source.id(),
         former.is_some() || options.cluster != Expected::Undecided,

@@ -11,11 +11,9 @@ use crate::client::cluster_id::{ClusterId, WrongCluster};
 use crate::client::connection::given_nodes;
 use crate::client::error::Cause;
 use crate::client::identity::{Answer, Expected};
-use crate::config::address::Address;
 use crate::tools::connection::{Connection, Reply, Target};
 use crate::tools::failure::{ConnectionError, Failure};
 use crate::tools::members;
-use crate::tools::options::Options;
 use crate::tools::output::print_warning;
 use crate::tools::transfer::link::info_field;
 
@@ -38,7 +36,6 @@ impl<'o> Source<'o> {
     /// The first host of `target` that is ready and belongs to the cluster of `--cluster-id`, or else to the `former`
     /// one, or else to the one that the hosts select. Prints a warning for each host before it.
     pub(in crate::tools) fn find(
-        options: &'o Options,
         target: &Target<'o>,
         former: Option<ClusterId>,
         interrupt: &Arc<AtomicBool>,
@@ -54,14 +51,7 @@ impl<'o> Source<'o> {
             (Expected::Any, _) => cluster.forget(),
             _ => {}
         }
-        let addresses = options
-            .nodes
-            .iter()
-            .filter_map(|(host, port)| Address::new(host, *port));
-        let hosts = match options.nodes.len() {
-            1 => vec![target.clone()],
-            _ => addresses.map(|it| target.with_address(it)).collect(),
-        };
+        let hosts = target.alternatives();
         let mut errors = Vec::new();
         let mut texts = Vec::new();
         for host in &hosts {

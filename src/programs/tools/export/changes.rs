@@ -172,16 +172,7 @@ impl<'o> Changes<'o> {
     pub(in crate::tools) fn new(source: &Target<'o>) -> Result<Changes<'o>, Failure> {
         let mut connection = Connection::open(&source.with_default_timeout(REPLY_TIMEOUT), None)?;
         let (nodes, shards, is_cluster) = match members::map(&mut connection) {
-            Ok(map) => {
-                let addresses = map.nodes.into_values().map(|member| member.address);
-                (
-                    addresses
-                        .map(|address| source.with_address(address))
-                        .collect(),
-                    map.shards,
-                    true,
-                )
-            }
+            Ok(map) => (source.members(&map), map.shards, true),
             Err(ConnectionError::Rejected(_, text)) if text.starts_with(b"ERR") => (
                 vec![source.clone()],
                 members::replicas(&mut connection)?.len() as u16,
@@ -390,10 +381,7 @@ impl<'o> Tail<'_, 'o> {
             id.confirm(connection)?;
         }
         if self.changes.is_cluster {
-            let members = members::map(connection)?.nodes.into_values();
-            *nodes = members
-                .map(|member| node.with_address(member.address))
-                .collect();
+            *nodes = node.members(&members::map(connection)?);
         } else {
             // Fails until the node has loaded its log.
             self.call(connection, "DBSIZE")?.checked("DBSIZE")?;

@@ -88,7 +88,7 @@ pub(super) fn run(
             let keyrings = open_keyrings(&export.keyrings).map_err(Failure::error)?;
             // It is never finished.
             let backup = Output::begin(path)?;
-            let node = source::Source::find(options, &Target::new(options)?, None, &interrupt)?;
+            let node = source::Source::find(&Target::new(options)?, None, &interrupt)?;
             fetch::fetch(&node, &backup, &[])?;
             let mut input = backup.written;
             input.name = format!("the backup of {options}");

@@ -22,12 +22,8 @@ pub(super) fn rotate(options: &Options) -> Result<i32, Failure> {
     let target = Target::new(options)?
         .first_responsive(None)
         .with_default_timeout(TIMEOUT);
-    let targets: Vec<Target<'_>> = match members::map(&mut Connection::open(&target, None)?) {
-        Ok(map) => map
-            .nodes
-            .into_values()
-            .map(|it| target.with_address(it.address))
-            .collect(),
+    let targets = match members::map(&mut Connection::open(&target, None)?) {
+        Ok(map) => target.members(&map),
         Err(ConnectionError::Rejected(_, text)) if text.ends_with(b"cluster support disabled") => {
             vec![target]
         }

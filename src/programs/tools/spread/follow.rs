@@ -50,10 +50,7 @@ pub(in crate::tools) fn run(options: &Options, tool: Tool, request: &Move) -> Re
         }
     }
     send(&mut connection, command, request)?;
-    let others = map
-        .nodes
-        .into_values()
-        .map(|it| target.with_address(it.address));
+    let others = target.members(&map);
     let mut cluster = Cluster {
         nodes: [target.clone()].into_iter().chain(others).collect(),
         connection: Some(connection),

@@ -68,12 +68,7 @@ impl<'o> LagReports<'o> {
             return;
         }
         match members::map(entry.get_mut()) {
-            Ok(map) => {
-                let members = map.nodes.into_values();
-                self.nodes = members
-                    .map(|it| self.nodes[0].with_address(it.address))
-                    .collect();
-            }
+            Ok(map) => self.nodes = self.nodes[0].members(&map),
             Err(_) => drop(entry.remove()),
         }
     }

@@ -6,7 +6,6 @@ use crate::access::user::DEFAULT;
 use crate::client::cluster_id::ClusterId;
 use crate::client::error::Cause;
 use crate::client::identity::Expected;
-use crate::config::address::Address;
 use crate::tools::connection::{Connection, Target};
 use crate::tools::failure::{ConnectionError, Failure};
 use crate::tools::options::Options;
@@ -41,15 +40,9 @@ impl<'o> Site<'o> {
         Ok(())
     }
 
-    fn nodes(&self) -> impl Iterator<Item = Target<'o>> {
-        let nodes = self.options.nodes.iter();
-        let addresses = nodes.filter_map(|(host, port)| Address::new(host, *port));
-        addresses.map(|it| self.all.with_address(it))
-    }
-
     /// The addresses, separated by commas.
     pub(super) fn addresses(&self) -> String {
-        Vec::from_iter(self.nodes().map(|it| it.to_string())).join(",")
+        Vec::from_iter(self.all.nodes().map(|it| it.to_string())).join(",")
     }
 
     /// Whether the connections are encrypted.
@@ -82,7 +75,7 @@ impl<'o> Site<'o> {
         request: impl Fn(&mut Connection) -> Result<(), ConnectionError>,
     ) -> Result<(Target<'o>, Connection), ConnectionError> {
         let mut failure = ConnectionError::from(Cause::NoNodes);
-        for node in self.nodes() {
+        for node in self.all.nodes() {
             let opened = Connection::open(&node.with_default_timeout(timeout), None);
             match opened.and_then(|mut it| request(&mut it).map(|()| it)) {
                 Ok(connection) => return Ok((node, connection)),
@@ -98,7 +91,7 @@ impl<'o> Site<'o> {
     pub(super) fn link(&self) -> Result<Link<'o>, Failure> {
         let link = self.connect().and_then(|(node, _)| Link::open(&node));
         let mut link = link.map_err(|error| self.failure(&error))?;
-        link.add_nodes(self.nodes());
+        link.add_nodes(self.all.nodes());
         Ok(link)
     }
 

@@ -170,8 +170,8 @@ impl Losses {
             && matches!(self.data_id, Some(DataId::Cluster(_)))
             && let Ok(map) = target.with_connection(members::map)
         {
-            for member in map.nodes.into_values() {
-                if let Ok(info) = info_of(&target.target().with_address(member.address)) {
+            for member in target.target().members(&map) {
+                if let Ok(info) = info_of(&member) {
                     self.count_evictions(&info);
                 }
             }
