@@ -481,7 +481,7 @@ impl Connection {
         }
         if target.options.db > 0 {
             let db = target.options.db.to_string();
-            connection.call(&["SELECT", &db])?.checked("SELECT")?;
+            connection.execute("SELECT", &[&db])?;
         }
         if target.options.json {
             connection
@@ -617,9 +617,20 @@ impl Connection {
         }
     }
 
+    /// Calls `command`, which may have several words, and fails on an error reply.
+    pub(super) fn execute(
+        &mut self,
+        command: &'static str,
+        args: &[&str],
+    ) -> Result<Reply, ConnectionError> {
+        let mut words: Vec<&str> = command.split(' ').collect();
+        words.extend(args);
+        self.call(&words)?.checked(command)
+    }
+
     /// Fails unless the node has loaded its data and, in a cluster, reaches the leaders.
     pub(super) fn require_ready(&mut self) -> Result<(), ConnectionError> {
-        self.call(&["DBSIZE"])?.checked("DBSIZE").map(drop)
+        self.execute("DBSIZE", &[]).map(drop)
     }
 
     /// Switches to the format of the next reply, if its command changes the format.

@@ -198,8 +198,7 @@ pub(super) fn value(
     connection: &mut Connection,
     command: &'static str,
 ) -> Result<Value, ConnectionError> {
-    let words: Vec<&str> = command.split(' ').collect();
-    match connection.call(&words)?.checked(command)? {
+    match connection.execute(command, &[])? {
         Reply::Value(value) => Ok(value),
         Reply::Line(_) | Reply::Json(_) => {
             let reason = "not in RESP".to_owned();

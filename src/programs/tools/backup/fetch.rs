@@ -80,8 +80,9 @@ pub(super) fn store(
 
 fn note_stored(source: &Source<'_>, age: Duration) -> Result<(), ConnectionError> {
     let mut connection = source.open(&source.target.with_default_timeout(LEADER_TIMEOUT))?;
-    let reply = connection.call(&["BACKUP", "STORED", "AGE", &age.as_secs().to_string()])?;
-    reply.checked("BACKUP STORED").map(drop)
+    connection
+        .execute("BACKUP STORED", &["AGE", &age.as_secs().to_string()])
+        .map(drop)
 }
 
 /// Creates a backup, writes it to `output`, and verifies it.
@@ -331,8 +332,7 @@ impl Fetch<'_> {
         let mut offset = 0;
         loop {
             let (at, count) = (offset.to_string(), READ_BYTES.to_string());
-            let args = ["BACKUP", "READ", name, &at, &count];
-            let reply = connection.call(&args)?.checked("BACKUP READ")?;
+            let reply = connection.execute("BACKUP READ", &[name, &at, &count])?;
             let Reply::Value(Value::Bulk(bytes)) = reply else {
                 let message = "unexpected reply to BACKUP READ: it is not a string";
                 return Err(Failure::error(message));

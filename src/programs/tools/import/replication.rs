@@ -456,7 +456,7 @@ impl<'o> Status<'o> {
             None => Connection::open(&self.source, None)?,
         };
         // The default sections, because servers before 7.0 accept only one name.
-        let reply = connection.call(&["INFO"])?.checked("INFO")?;
+        let reply = connection.execute("INFO", &[])?;
         self.connection = Some(connection);
         let info = match &reply {
             Reply::Value(value) => value.text().unwrap_or_default(),

@@ -28,7 +28,6 @@ use crate::tools::{Tool, members};
 /// Time between two readings of the record, and the same after a failure.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const FAILURE_PAUSE: Duration = Duration::from_secs(2);
-const FENCE: &str = "REPL STANDBY FENCE";
 
 /// What the thread of the fencer shares with that of the copy.
 #[derive(Default)]
@@ -204,8 +203,9 @@ fn require_source(
 
 /// Returns when no node of the source executes a write any more.
 fn send_fence(connection: &mut Connection, record: &Record) -> Result<(), ConnectionError> {
-    let reply = connection.call(&["REPL", "STANDBY", "FENCE", &record.target])?;
-    reply.checked(FENCE).map(drop)
+    connection
+        .execute("REPL STANDBY FENCE", &[&record.target])
+        .map(drop)
 }
 
 /// Stores the stage after that of `before`, unless the promotion has ended or has moved on meanwhile.

@@ -379,10 +379,8 @@ pub(super) fn reset(options: &Options) -> Result<(), Failure> {
 
 /// Lets a fenced source accept writes again.
 pub(super) fn unfence(options: &Options) -> Result<(), Failure> {
-    Ledger::new(&Site::new(options)?).query(|connection| {
-        let reply = connection.call(&["REPL", "STANDBY", "UNFENCE"])?;
-        reply.checked("REPL STANDBY UNFENCE").map(drop)
-    })?;
+    Ledger::new(&Site::new(options)?)
+        .query(|connection| connection.execute("REPL STANDBY UNFENCE", &[]))?;
     print(format!("{options} is not fenced now\n").as_bytes())
 }
 

@@ -59,9 +59,7 @@ impl ConnectionNumbers {
         let earlier = 1..self.next;
         let guard = format!("{}:{}", self.session, self.next);
         self.next += 1;
-        connection
-            .call(&["REPL", "GUARD", &guard])?
-            .checked("REPL GUARD")?;
+        connection.execute("REPL GUARD", &[&guard])?;
         if !earlier.is_empty() {
             let fence = [
                 b"REPL".to_vec(),

@@ -228,9 +228,17 @@ impl<'o> Link<'o> {
         &mut self,
         query: impl Fn(&mut Connection) -> Result<T, ConnectionError>,
     ) -> Result<T, Failure> {
+        self.retry(|_, connection| query(connection))
+    }
+
+    /// Runs `step`, and repeats it on a new connection after a temporary error.
+    fn retry<T>(
+        &mut self,
+        step: impl Fn(&mut Self, &mut Connection) -> Result<T, ConnectionError>,
+    ) -> Result<T, Failure> {
         loop {
             let result = self.take_connection().and_then(|mut connection| {
-                let result = query(&mut connection);
+                let result = step(self, &mut connection);
                 self.connection = Some(connection);
                 result
             });
@@ -272,21 +280,10 @@ impl<'o> Link<'o> {
 
     /// Whether the server has this database.
     pub(in crate::tools) fn has_database(&mut self, db: u8) -> Result<bool, Failure> {
-        loop {
-            let result = self.take_connection().and_then(|mut connection| {
-                let selected = self.select(&mut connection, db);
-                self.connection = Some(connection);
-                selected
-            });
-            match result {
-                Ok(()) => return Ok(true),
-                Err(ConnectionError::Rejected("SELECT", text)) if text.starts_with(b"ERR") => {
-                    return Ok(false);
-                }
-                Err(error) => self.on_error(error)?,
-            }
-            self.wait_to_retry()?;
-        }
+        self.retry(|link, connection| match link.select(connection, db) {
+            Err(ConnectionError::Rejected(_, text)) if text.starts_with(b"ERR") => Ok(false),
+            selected => selected.map(|()| true),
+        })
     }
 
     /// Executes a command that can be repeated, and returns its reply, which may be an error.
@@ -393,11 +390,11 @@ impl<'o> Link<'o> {
             .try_for_each(|(db, _)| self.select(connection, *db))?;
         if let Some(key) = self.fence_key {
             if std::mem::take(&mut self.db) != 0 {
-                connection.call(&["SELECT", "0"])?.checked("SELECT")?;
+                connection.execute("SELECT", &["0"])?;
             }
-            connection.call(&["WATCH", key])?.checked("WATCH")?;
+            connection.execute("WATCH", &[key])?;
         }
-        connection.call(&["MULTI"])?.checked("MULTI")?;
+        connection.execute("MULTI", &[])?;
         let mut is_own = Vec::new();
         for window in batch.commands.chunks(WINDOW_COMMANDS) {
             let (mut bytes, before) = (Vec::new(), is_own.len());
@@ -413,7 +410,7 @@ impl<'o> Link<'o> {
             (before..is_own.len())
                 .try_for_each(|_| connection.receive()?.checked("a command").map(drop))?;
         }
-        match connection.call(&["EXEC"])?.checked("EXEC")? {
+        match connection.execute("EXEC", &[])? {
             Reply::Value(Value::Array(replies)) if replies.len() == is_own.len() => Ok(replies
                 .into_iter()
                 .zip(is_own)
@@ -542,8 +539,7 @@ impl<'o> Link<'o> {
 
     fn select(&mut self, connection: &mut Connection, db: u8) -> Result<(), ConnectionError> {
         if self.databases & 1 << db == 0 {
-            let reply = connection.call(&["SELECT", &db.to_string()])?;
-            reply.checked("SELECT")?;
+            connection.execute("SELECT", &[&db.to_string()])?;
             self.db = db;
             self.databases |= 1 << db;
         }
