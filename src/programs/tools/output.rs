@@ -23,6 +23,8 @@ use crate::wire::quote::double_quoted;
 const ERRORS_SHOWN_MAX: u64 = 5;
 /// How often the progress is printed if there is no terminal.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
+/// Without a terminal, an unchanged stage of a move is printed again after this time.
+const STAGE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Whether stdout only reports the work of this tool, instead of being its result.
 static ONLY_REPORTS: AtomicBool = AtomicBool::new(false);
@@ -135,6 +137,40 @@ impl Progress {
             self.print(&message);
         }
         self.bar.set_message(message);
+    }
+}
+
+/// The progress of a move within the cluster: a bar on a terminal, and otherwise a line for each stage.
+pub(super) struct MoveProgress {
+    tool: Tool,
+    pub(super) bar: ProgressBar,
+    /// The stage of the last line, and when it was printed.
+    printed: Option<(String, Instant)>,
+}
+
+impl MoveProgress {
+    pub(super) fn new(tool: Tool, length: u64, template: &str) -> MoveProgress {
+        MoveProgress {
+            tool,
+            bar: progress_bar(Some(length), template),
+            printed: None,
+        }
+    }
+
+    /// Prints `line` if there is no bar, unless the same stage was printed recently.
+    pub(super) fn report(&mut self, stage: String, line: &str) {
+        let is_recent =
+            |(printed, at): &(String, Instant)| *printed == stage && at.elapsed() < STAGE_INTERVAL;
+        if self.bar.is_hidden() && !self.printed.as_ref().is_some_and(is_recent) {
+            print_error(self.tool, line);
+            self.printed = Some((stage, Instant::now()));
+        }
+    }
+}
+
+impl Drop for MoveProgress {
+    fn drop(&mut self) {
+        self.bar.finish_and_clear();
     }
 }
 

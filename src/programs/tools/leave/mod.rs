@@ -18,14 +18,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use indicatif::ProgressBar;
-
 use super::connection::{Connection, Target};
 use super::failure::ConnectionError;
 use super::failure::Failure;
 use super::members::{self, TIMEOUT};
 use super::options::Options;
-use super::output::{counted, print, print_error, progress_bar};
+use super::output::{MoveProgress, counted, print, print_error};
 use super::{EXIT_CONNECT, EXIT_ERROR, EXIT_OK, Tool, command_line, interrupt_flag};
 use crate::compact::CollectMap;
 use crate::config::address::Address;
@@ -37,8 +35,6 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(60);
 const ATTEMPTS: usize = 3;
 /// Time between two queries.
 const QUERY_INTERVAL: Duration = Duration::from_millis(200);
-/// Without progress, the state is printed again after this time.
-const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 /// The tool ends if no other member has replied for this time.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -173,7 +169,8 @@ impl Removal<'_> {
     fn follow(&mut self, wait: Option<Duration>) -> Result<(), Failure> {
         let begun = Instant::now();
         let mut last_reply = begun;
-        let mut progress = Progress::new(self.replicas());
+        let template = "{wide_bar} {pos} of {len} replicas moved · {msg}";
+        let mut progress = MoveProgress::new(Tool::Leave, self.replicas(), template);
         loop {
             let queried = self.query_next();
             if self.interrupt.load(Ordering::Relaxed) {
@@ -192,7 +189,7 @@ impl Removal<'_> {
                 return Ok(());
             }
             let status = queried.err().unwrap_or_else(|| current_change(&self.map));
-            progress.show(self.replicas(), &status);
+            show(&mut progress, self.replicas(), &status);
             if wait.is_some_and(|wait| begun.elapsed() >= wait) {
                 let replicas = counted(self.replicas(), "replica");
                 let message = format!("{self} still has {replicas}");
@@ -236,44 +233,17 @@ fn current_change(map: &Map) -> String {
     }
 }
 
-/// A progress bar on a terminal. Elsewhere a line when the number of replicas changes, and after [`REPORT_INTERVAL`].
-struct Progress {
-    total: u64,
-    bar: ProgressBar,
-    /// The number that was printed last, and when.
-    printed: Option<(u64, Instant)>,
-}
-
-impl Progress {
-    fn new(total: u64) -> Progress {
-        let template = "{wide_bar} {pos} of {len} replicas moved · {msg}";
-        Progress {
-            total,
-            bar: progress_bar(Some(total), template),
-            printed: None,
-        }
-    }
-
-    fn show(&mut self, replicas: u64, status: &str) {
-        self.bar.set_message(status.to_owned());
-        self.bar.set_position(self.total.saturating_sub(replicas));
-        let is_due = self
-            .printed
-            .is_none_or(|(printed, when)| printed != replicas || when.elapsed() >= REPORT_INTERVAL);
-        if self.bar.is_hidden() && is_due {
-            let separator = if status.is_empty() { "" } else { ": " };
-            let replicas_left = counted(replicas, "replica");
-            let message = format!("{replicas_left} to move{separator}{status}");
-            print_error(Tool::Leave, &message);
-            self.printed = Some((replicas, Instant::now()));
-        }
-    }
-}
-
-impl Drop for Progress {
-    fn drop(&mut self) {
-        self.bar.finish_and_clear();
-    }
+/// Shows how many replicas are left, and what the cluster is doing.
+fn show(progress: &mut MoveProgress, replicas: u64, status: &str) {
+    let total = progress.bar.length().unwrap_or(0);
+    progress.bar.set_message(status.to_owned());
+    progress.bar.set_position(total.saturating_sub(replicas));
+    let separator = if status.is_empty() { "" } else { ": " };
+    let left = counted(replicas, "replica");
+    progress.report(
+        replicas.to_string(),
+        &format!("{left} to move{separator}{status}"),
+    );
 }
 
 #[cfg(test)]

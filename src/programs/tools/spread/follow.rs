@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use indicatif::{HumanDuration, ProgressBar};
+use indicatif::HumanDuration;
 
 use super::report::{self, Row};
 use crate::config::shell::quoted;
@@ -16,7 +16,7 @@ use crate::slot;
 use crate::tools::connection::{Connection, Target};
 use crate::tools::failure::{ConnectionError, Failure};
 use crate::tools::options::{Move, Options};
-use crate::tools::output::{print, print_error, progress_bar};
+use crate::tools::output::{MoveProgress, print, print_error};
 use crate::tools::{EXIT_CONNECT, EXIT_ERROR, EXIT_OK, Tool, interrupt_flag, members};
 
 /// Default timeout of a reply, which may wait for an election.
@@ -25,8 +25,6 @@ pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
 const ATTEMPTS: usize = 3;
 /// Time between two queries.
 const QUERY_INTERVAL: Duration = Duration::from_millis(500);
-/// Without a terminal, an unchanged state is printed again after this time.
-const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 /// The tool ends if no member has replied for this time.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -183,21 +181,16 @@ impl Cluster<'_> {
 
 /// A progress bar on a terminal. Elsewhere a line for each tenth and each pause, and after [`REPORT_INTERVAL`].
 struct Progress {
-    tool: Tool,
-    bar: ProgressBar,
+    shown: MoveProgress,
     /// The percent from which the move has run without a pause, and since when.
     start: Option<(u64, Instant)>,
-    /// The stage that was printed last, and when.
-    printed: (String, Instant),
 }
 
 impl Progress {
     fn new(tool: Tool) -> Progress {
         Progress {
-            tool,
-            bar: progress_bar(Some(100), "{bar:30} {msg}"),
+            shown: MoveProgress::new(tool, 100, "{bar:30} {msg}"),
             start: None,
-            printed: (String::new(), Instant::now()),
         }
     }
 
@@ -222,23 +215,12 @@ impl Progress {
                 HumanDuration(each * 100u32.saturating_sub(percent as u32))
             );
         }
-        self.bar.set_position(percent);
+        self.shown.bar.set_position(percent);
         self.show(format!("{} {reason}", percent / 10), text);
     }
 
     fn show(&mut self, stage: String, text: String) {
-        if self.bar.is_hidden()
-            && (stage != self.printed.0 || self.printed.1.elapsed() >= REPORT_INTERVAL)
-        {
-            print_error(self.tool, &text);
-            self.printed = (stage, Instant::now());
-        }
-        self.bar.set_message(text);
-    }
-}
-
-impl Drop for Progress {
-    fn drop(&mut self) {
-        self.bar.finish_and_clear();
+        self.shown.report(stage, &text);
+        self.shown.bar.set_message(text);
     }
 }
