@@ -63,14 +63,10 @@ pub(super) fn run(options: &Options, request: &Unflush) -> Result<i32, Failure> 
         .rev()
         .map(|it| Ok((it, assign(it, &holders)?)));
     let copying = Copying {
-        follow: false,
-        verify: false,
-        replace: false,
         keep_existing: true,
-        refuses_conflicts: false,
-        force: false,
         allows_loss: request.allows_loss,
         undoes_flush: true,
+        ..Copying::default()
     };
     let mut is_complete = true;
     for (flush, states) in plans.collect::<Result<Vec<_>, Failure>>()? {

@@ -22,8 +22,8 @@ use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
 
-use super::cut;
 use super::source::{PROBE_TIMEOUT, Source};
+use super::{cut, verify};
 use crate::directory::backup::{self, Backup};
 use crate::disk::encryption::Keyring;
 use crate::tools::connection::{Connection, Reply, Target};
@@ -178,14 +178,7 @@ impl Fetch<'_> {
         }
         self.copy_all(output)?;
         self.bar.set_message("verifying");
-        let file = &output.written;
-        let verified = backup::read(
-            &file.disk(),
-            &file.name,
-            keyrings,
-            &mut |_| {},
-            &mut |_, _, _| true,
-        );
+        let verified = verify::read(&output.written, keyrings);
         verified.map_err(|damage| {
             Failure::error(match damage.is_corruption || keyrings.is_empty() {
                 true => format!("the fetched backup is damaged: {damage}; try again"),

@@ -3,9 +3,12 @@
 //! All checksums are verified, and encrypted blocks are decrypted if there is a key. Every entry is decoded, so that
 //! `marline import` accepts what this tool accepts.
 
+use std::sync::Arc;
+
 use crate::date;
 use crate::directory::backup::{self, Backup};
 use crate::disk::Damage;
+use crate::disk::encryption::Keyring;
 use crate::tools::offline::{CommandLine, Output, ToolError, Verdict, key_text, print, run_tool};
 use crate::tools::options::table;
 use crate::tools::output::counted;
@@ -34,14 +37,19 @@ fn verify_file(line: &CommandLine) -> Result<i32, ToolError> {
     let path = line.argument("FILE")?;
     let keyrings = line.keyrings()?;
     let input = Input::open(&path)?;
-    let read = backup::read(
+    let verdict = report(read(&input, &keyrings), &input.name, &mut print);
+    Ok(verdict.exit_code())
+}
+
+/// Reads a whole backup to verify it, and passes no key on.
+pub(in crate::tools) fn read(input: &Input, keyrings: &[Arc<Keyring>]) -> Result<Backup, Damage> {
+    backup::read(
         &input.disk(),
         &input.name,
-        &keyrings,
+        keyrings,
         &mut |_| {},
         &mut |_, _, _| true,
-    );
-    Ok(report(read, &input.name, &mut |text| print(text)).exit_code())
+    )
 }
 
 /// Prints the result for a file.

@@ -81,6 +81,18 @@ struct Restored {
 }
 
 impl Source {
+    fn new(kind: Kind, at_ms: u64, has_keys: bool, catalog: Catalog) -> Source {
+        Source {
+            kind,
+            ahead_ms: ahead_ms(at_ms),
+            at_ms,
+            only_lost: None,
+            has_keys,
+            catalog,
+            only_db: None,
+        }
+    }
+
     /// Opens and verifies a source.
     pub(in crate::tools) fn open(import: &Import, bar: &ProgressBar) -> Result<Source, Failure> {
         let keyrings = open_keyrings(&import.keyrings).map_err(Failure::error)?;
@@ -90,17 +102,10 @@ impl Source {
                 return Source::verified(Kind::Restored(restored), bar);
             }
             let (kind, at_ms, catalog) = load(import, &keyrings, bar)?;
-            let ahead_ms = ahead_ms(at_ms);
-            let has_keys = |shard: &Recovery| !shard.store().is_empty();
-            return Ok(Source {
-                ahead_ms,
-                at_ms,
-                only_lost: None,
-                has_keys: matches!(&kind, Kind::Directory { shards, .. } if shards.iter().any(has_keys)),
-                kind,
-                catalog,
-                only_db: None,
-            });
+            let is_filled = |shard: &Recovery| !shard.store().is_empty();
+            let has_keys =
+                matches!(&kind, Kind::Directory { shards, .. } if shards.iter().any(is_filled));
+            return Ok(Source::new(kind, at_ms, has_keys, catalog));
         }
         let input = Input::open(&import.path).map_err(Failure::error)?;
         refuse_append_only(import, Some(&input))?;
@@ -123,36 +128,17 @@ impl Source {
     /// The source for a backup that is verified already.
     pub(super) fn of_backup(input: Input, keyrings: Vec<Arc<Keyring>>, backup: &Backup) -> Source {
         let at_ms = backup.parts().map(|it| it.applied.at_ms).max().unwrap_or(0);
-        Source {
-            kind: Kind::Backup(input, keyrings),
-            ahead_ms: ahead_ms(at_ms),
-            at_ms,
-            only_lost: None,
-            has_keys: backup.keys() > 0,
-            catalog: backup.catalog.clone(),
-            only_db: None,
-        }
+        let kind = Kind::Backup(input, keyrings);
+        Source::new(kind, at_ms, backup.keys() > 0, backup.catalog.clone())
     }
 
     fn verified(kind: Kind, bar: &ProgressBar) -> Result<Source, Failure> {
-        let mut source = Source {
-            kind,
-            ahead_ms: 0,
-            at_ms: 0,
-            only_lost: None,
-            has_keys: false,
-            catalog: Catalog::default(),
-            only_db: None,
-        };
         let mut has_keys = false;
-        let (at_ms, catalog) = source.pass("verifying", bar, &mut |event| {
+        let (at_ms, catalog) = kind.pass("verifying", bar, &mut |event| {
             has_keys |= matches!(event, Event::Key(_));
             Ok(())
         })?;
-        source.has_keys = has_keys;
-        source.at_ms = at_ms;
-        (source.ahead_ms, source.catalog) = (ahead_ms(at_ms), catalog);
-        Ok(source)
+        Ok(Source::new(kind, at_ms, has_keys, catalog))
     }
 
     /// Passes all keys to `handle`.
@@ -200,9 +186,11 @@ impl Source {
                 event => handle(event),
             }
         };
-        self.pass(task, bar, &mut handle).map(drop)
+        self.kind.pass(task, bar, &mut handle).map(drop)
     }
+}
 
+impl Kind {
     /// Reads the source once. Returns the time of the last write, 0 if it is unknown, and the catalog of a backup.
     fn pass(
         &self,
@@ -212,7 +200,7 @@ impl Source {
     ) -> Result<(u64, Catalog), Failure> {
         bar.reset();
         bar.set_message(task);
-        let result = match &self.kind {
+        let result = match self {
             Kind::Dump(input) => read_dump(input, bar, handle).map(|()| Default::default()),
             Kind::Backup(input, keyrings) => read_backup(input, keyrings, bar, handle),
             Kind::Restored(restored) => restored.read(bar, handle),

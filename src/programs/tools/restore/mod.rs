@@ -17,7 +17,7 @@ use super::output::only_report;
 use super::streams::Input;
 use super::{EXIT_OK, random_hex, unix_ms};
 use crate::config::environment;
-use crate::directory::backup::{self, Backup};
+use crate::directory::backup::Backup;
 use crate::directory::catalog_file;
 use crate::directory::files::{self, BACKUPS, Kind};
 use crate::directory::identity::Identity;
@@ -224,14 +224,7 @@ fn open_backup(path: &Path, keyrings: &[Arc<Keyring>]) -> Result<(Input, Backup)
             "{name} is a dump of Redis, not a backup: start a node, and use marline import"
         ));
     }
-    let backup = backup::read(
-        &input.disk(),
-        name,
-        keyrings,
-        &mut |_| {},
-        &mut |_, _, _| true,
-    );
-    let backup = backup.map_err(|damage| damage.to_string())?;
+    let backup = verify::read(&input, keyrings).map_err(|damage| damage.to_string())?;
     match backup.encrypted() {
         Some(id) => Err(format!(
             "{name} is encrypted: use --encryption-keys with an existing keyring that has key {id}"
