@@ -103,8 +103,7 @@ pub(super) fn run(args: &[String]) -> Result<(), Failure> {
     let (target, source) = options(&matches)?;
     let stop = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {
-        let registered = signal_hook::flag::register(signal, Arc::clone(&stop));
-        registered.map_err(|error| Failure::error(error.to_string()))?;
+        signal_hook::flag::register(signal, Arc::clone(&stop))?;
     }
     let client = RetryingClient::new(&arguments::client(&matches)?, &stop);
     match source {

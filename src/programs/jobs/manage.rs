@@ -52,9 +52,7 @@ pub(super) fn run(args: &[String]) -> Result<(), Failure> {
         return Ok(());
     }
     match io::stdout().write_all(&text) {
-        Err(error) if error.kind() != ErrorKind::BrokenPipe => {
-            Err(Failure::error(error.to_string()))
-        }
+        Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(error.into()),
         _ => Ok(()),
     }
 }

@@ -84,7 +84,7 @@ pub(super) fn run(args: &[String]) -> Result<(), Failure> {
     let config = arguments::client(&matches)?;
     // Before Ctrl-C is caught: a named pipe waits for its reader.
     let mut target = Target::new(&matches, &config)?;
-    let interrupt = interrupt_flag().map_err(|error| Failure::error(error.to_string()))?;
+    let interrupt = interrupt_flag()?;
     let mut queue = Queue::open(&config, &interrupt, PATIENCE)?;
     let (job, submission) = start(request, &config, &interrupt, &mut queue)?;
     let mut map = Map {

@@ -60,6 +60,8 @@ mod texts;
 mod windows;
 mod work;
 
+use std::io;
+
 use crate::client::error::{Cause, Error};
 
 const EXIT_ERROR: i32 = 1;
@@ -85,6 +87,12 @@ impl Failure {
 
     fn error(reason: impl Into<String>) -> Failure {
         Failure::Exit(EXIT_ERROR, reason.into())
+    }
+}
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Failure {
+        Failure::error(error.to_string())
     }
 }
 

@@ -110,9 +110,8 @@ pub(super) fn run(
     for signal in [SIGINT, SIGTERM] {
         // The second signal ends the process, and with it the programs.
         let code = 128 + signal;
-        signal_hook::flag::register_conditional_shutdown(signal, code, Arc::clone(&stop))
-            .and_then(|_| signal_hook::flag::register(signal, Arc::clone(&stop)))
-            .map_err(|error| Failure::error(error.to_string()))?;
+        signal_hook::flag::register_conditional_shutdown(signal, code, Arc::clone(&stop))?;
+        signal_hook::flag::register(signal, Arc::clone(&stop))?;
     }
     let worker = StreamWorker {
         name: name.to_owned(),

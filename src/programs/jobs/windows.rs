@@ -318,7 +318,7 @@ impl<'w> Slot<'w> {
             let lines = output.split(|byte| *byte == b'\n');
             args.extend(lines.take(memchr::memchr_iter(b'\n', output).count()));
         } else {
-            print_lines(output).map_err(|error| Failure::error(error.to_string()))?;
+            print_lines(output)?;
         }
         self.eval(FINISH, &args, client)?;
         self.eval("advance()", &[], client)?;

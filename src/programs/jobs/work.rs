@@ -135,8 +135,7 @@ pub(super) fn run(args: &[String]) -> Result<(), Failure> {
 
 impl Worker {
     fn serve(&self, slots: u64) -> Result<(), Failure> {
-        let signals =
-            Signals::new([SIGINT, SIGTERM]).map_err(|error| Failure::error(error.to_string()))?;
+        let signals = Signals::new([SIGINT, SIGTERM])?;
         let handle = signals.handle();
         let mut queue = Queue::open(&self.config, &self.is_stopped, PATIENCE)?;
         queue.prepare(&self.name)?;

@@ -114,7 +114,7 @@ pub(super) enum Mode {
     /// Export keys.
     Export(Export, Copying),
     /// Keep or promote a standby.
-    Standby(standby::Standby<Box<Options>>),
+    Standby(standby::Standby),
     /// List the keys.
     Scan(Scan),
     /// Fetch backups.
@@ -269,7 +269,7 @@ pub(super) fn parse(
         (Tool::Export, [path, to]) => (None, export_mode(&matches, Some(path), to)?),
         (Tool::Export, _) => return Err("expected arguments: [SOURCE] DESTINATION".to_owned()),
         (Tool::Standby, _) => {
-            let (node, request) = standby::parse(&matches, |url| server(&matches, url, "target"))?;
+            let (node, request) = standby::parse(&matches)?;
             (node, Mode::Standby(request))
         }
         (Tool::Backup, [file]) => (None, backup_mode(&matches, file)?),

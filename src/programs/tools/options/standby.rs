@@ -2,8 +2,8 @@
 
 use getopts::Matches;
 
-use super::url;
 use super::values::{has_node, parsed, reject};
+use super::{Options, server, url};
 use crate::client::cluster_id::ClusterId;
 
 const DEFAULT_LAG_S_MAX: u32 = 60;
@@ -38,20 +38,20 @@ Examples:
 ///
 /// Without a `target`, the cluster is the node of the tool.
 #[derive(Debug)]
-pub(in crate::tools) enum Standby<T> {
+pub(in crate::tools) enum Standby {
     Serve {
-        target: T,
+        target: Box<Options>,
         serving: Serving,
     },
     Promote {
-        target: Option<T>,
+        target: Option<Box<Options>>,
         promoting: Promoting,
     },
     Reset {
-        target: Option<T>,
+        target: Option<Box<Options>>,
     },
     Unfence {
-        target: Option<T>,
+        target: Option<Box<Options>>,
     },
 }
 
@@ -75,11 +75,8 @@ pub(in crate::tools) struct Serving {
     pub(in crate::tools) buffer_bytes: usize,
 }
 
-/// The address of the tool's node if that is an argument, and the request. `server` parses a URL.
-pub(super) fn parse<T>(
-    matches: &Matches,
-    server: impl Fn(&str) -> Result<T, String>,
-) -> Result<(Option<&String>, Standby<T>), String> {
+/// The address of the tool's node if that is an argument, and the request.
+pub(super) fn parse(matches: &Matches) -> Result<(Option<&String>, Standby), String> {
     if !matches.opt_present("promote") {
         reject(matches, "drill", "requires --promote")?;
     }
@@ -87,7 +84,7 @@ pub(super) fn parse<T>(
         .iter()
         .any(|it| matches.opt_present(it))
     {
-        return parse_change(matches, server);
+        return parse_change(matches);
     }
     let replaced = matches
         .opt_get("replace")
@@ -110,14 +107,11 @@ pub(super) fn parse<T>(
         buffer_bytes: (number("buffer")?.unwrap_or(DEFAULT_BUFFER_MIB) as usize)
             .saturating_mul(1 << 20),
     };
-    let target = server(url)?;
+    let target = server(matches, url, "target")?;
     Ok((node, Standby::Serve { target, serving }))
 }
 
-fn parse_change<T>(
-    matches: &Matches,
-    server: impl Fn(&str) -> Result<T, String>,
-) -> Result<(Option<&String>, Standby<T>), String> {
+fn parse_change(matches: &Matches) -> Result<(Option<&String>, Standby), String> {
     reject(
         matches,
         "follow replace allow-loss max-lag buffer",
@@ -131,7 +125,7 @@ fn parse_change<T>(
                 names,
                 "has no effect on a URL: use the options --target-…",
             )?;
-            (None, Some(server(url)?))
+            (None, Some(server(matches, url, "target")?))
         }
         [node] => (Some(node), None),
         [] if has_node(matches) => (None, None),

@@ -34,7 +34,7 @@ use super::options::Options;
 use super::options::standby::Standby;
 
 /// Runs `marline standby`.
-pub(super) fn run(options: &Options, request: &Standby<Box<Options>>) -> Result<i32, Failure> {
+pub(super) fn run(options: &Options, request: &Standby) -> Result<i32, Failure> {
     match request {
         Standby::Serve { target, serving } => service::run(options, target, serving)?,
         Standby::Promote { target, promoting } => {
