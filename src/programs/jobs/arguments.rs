@@ -39,7 +39,7 @@ pub(super) fn parse(args: &[String], help: &Help) -> Result<Matches, Failure> {
 
 /// The configuration of the connection.
 pub(super) fn client(matches: &Matches) -> Result<Builder, Failure> {
-    client_options::client(matches).map_err(|(code, reason)| Failure::Exit(code, reason))
+    client_options::client(matches).map_err(Failure::usage)
 }
 
 /// The name of a program.

@@ -6,9 +6,7 @@ use std::path::PathBuf;
 use getopts::Matches;
 
 use super::connection::Target;
-use super::failure::Failure;
 use super::options::{Mode, connection_options, table};
-use super::{EXIT_ERROR, EXIT_USAGE};
 use crate::client::builder::Builder;
 use crate::config::environment;
 
@@ -20,18 +18,12 @@ pub fn grammar() -> getopts::Options {
 /// The configuration of the client. Reads the password, if there is one.
 ///
 /// # Errors
-/// The exit code, and the reason for the user.
-pub fn client(matches: &Matches) -> Result<Builder, (i32, String)> {
-    let options = connection_options(matches, environment::variable, Mode::Session);
-    let options = options.map_err(|reason| (EXIT_USAGE, reason))?;
-    match Target::new(&options) {
-        Ok(target) => {
-            target.cluster().allow_restarts();
-            Ok(target.client().stored_login())
-        }
-        Err(Failure::Exit(code, reason)) => Err((code, reason)),
-        Err(_) => Err((EXIT_ERROR, "cannot read the options".to_owned())),
-    }
+/// An option is invalid, or the password or a certificate cannot be read.
+pub fn client(matches: &Matches) -> Result<Builder, String> {
+    let options = connection_options(matches, environment::variable, Mode::Session)?;
+    let target = Target::read(&options)?;
+    target.cluster().allow_restarts();
+    Ok(target.client().stored_login())
 }
 
 /// The files with the password of the client and the key of its certificate.

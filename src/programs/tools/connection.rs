@@ -180,6 +180,11 @@ pub(super) struct Target<'o> {
 impl<'o> Target<'o> {
     /// The node of the options. Reads the password and the certificate authorities, if there are any.
     pub(super) fn new(options: &'o Options) -> Result<Target<'o>, Failure> {
+        Target::read(options).map_err(|reason| Failure::Exit(EXIT_USAGE, reason))
+    }
+
+    /// Like [`Target::new`], for a caller that has another type of errors.
+    pub(super) fn read(options: &'o Options) -> Result<Target<'o>, String> {
         let password = match &options.password_file {
             _ if options.asks_password => {
                 let error = |error| format!("cannot read a password from the terminal: {error}");
@@ -195,8 +200,7 @@ impl<'o> Target<'o> {
                 Ok(password)
             }),
         };
-        let password = password.transpose();
-        let password = password.map_err(|error| Failure::Exit(EXIT_USAGE, error))?;
+        let password = password.transpose()?;
         let tls = options.tls.as_ref();
         let tls = tls.map(|authorities| match &options.certificate {
             Some((certificate, key)) => {
@@ -204,10 +208,9 @@ impl<'o> Target<'o> {
             }
             None => tls::read_client(authorities.as_deref()),
         });
-        let tls = tls.transpose().map_err(|error| {
-            let message = format!("cannot read the certificates: {error}");
-            Failure::Exit(EXIT_USAGE, message)
-        })?;
+        let tls = tls
+            .transpose()
+            .map_err(|error| format!("cannot read the certificates: {error}"))?;
         // A single connection to a single address has nothing to compare.
         let connects_once = matches!(options.mode, Mode::Once(_) | Mode::Pipe | Mode::Scan(_));
         let cluster = match options.cluster {

@@ -8,7 +8,7 @@ use crate::config::environment;
 use crate::directory::recover::{self, LastEntries};
 use crate::shard::state::LastEntry;
 use crate::tools::connection::Target;
-use crate::tools::failure::{ConnectionError, Failure};
+use crate::tools::failure::ConnectionError;
 use crate::tools::members::{self, Replica};
 use crate::tools::offline::CommandLine;
 use crate::tools::options::{Mode, connection_options};
@@ -59,14 +59,8 @@ impl Survey {
     /// Asks all members of `map`, with the options of a command line.
     pub(super) fn ask(line: &CommandLine, map: &Map) -> Result<Survey, String> {
         let options = connection_options(&line.matches, environment::variable, Mode::Session)?;
-        match Target::new(&options) {
-            Ok(target) => Ok(Survey::of(
-                &target.with_default_timeout(members::TIMEOUT),
-                map,
-            )),
-            Err(Failure::Exit(_, reason)) => Err(reason),
-            Err(_) => Err("cannot read the options of the connections".to_owned()),
-        }
+        let target = Target::read(&options)?.with_default_timeout(members::TIMEOUT);
+        Ok(Survey::of(&target, map))
     }
 
     /// The node to recover, and the further ones that it needs, each with its shards. The node is one that needs the
