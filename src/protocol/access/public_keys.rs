@@ -106,6 +106,10 @@ pub(super) fn read_set(path: &Path) -> Result<Vec<(String, String, PublicKey)>, 
     }
 }
 
+/// The key in one element of a set, if it verifies signatures.
+///
+/// The module `jwk` of `jsonwebtoken` would reject files that are valid here. It fails on a whole set for one key with
+/// an unknown curve or algorithm, on a key for a malformed field that is not used, and on base64 with padding.
 fn web_key(key: &Value) -> Option<PublicKey> {
     let bytes = |name: &str| {
         URL_SAFE_NO_PAD
