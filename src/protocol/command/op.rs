@@ -113,7 +113,6 @@ macro_rules! define_actions {
             /// The type that the value must have if the key exists; `None` if any will do.
             #[inline]
             #[expect(unreachable_patterns, reason = "the first ones have a type of their own")]
-            #[inline]
             pub fn value_type(&self) -> Option<ValueType> {
                 match self {
                     Action::Set(set) if set.answer == SetAnswer::OldValue => Some(ValueType::String),
