@@ -185,8 +185,8 @@ pub struct Upstream {
     pub is_streaming: bool,
     /// Its guard, while it is open.
     pub guard: Option<u64>,
-    /// Whether the node has accepted that.
-    pub is_guarded: bool,
+    /// Whether the node has accepted its settings, also if it has ended since.
+    pub was_established: bool,
     /// Until when its client counts as one that reads too slowly.
     pub lags_until: Nanos,
     /// When it was last sent a request.

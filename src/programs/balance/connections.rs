@@ -50,7 +50,7 @@ pub(super) fn open(cx: &mut Cx<'_, Balancer>, node: usize, id: ConnId) -> usize 
         partial: Vec::new(),
         is_streaming: false,
         guard: None,
-        is_guarded: false,
+        was_established: false,
         lags_until: 0,
         sent_at: cx.net.now(),
         active_at: cx.net.now(),

@@ -471,11 +471,11 @@ impl Conversation {
         self.lose_credit();
     }
 
-    /// Appends the requests that the node may get now. `scripts`: if the node accepts their texts.
+    /// Appends the requests that the node may get now.
     pub fn take_unsent(
         &mut self,
         numbering: &mut Numbering,
-        scripts: Option<&Scripts>,
+        scripts: &Scripts,
         now: Nanos,
         out: &mut Vec<u8>,
     ) {
@@ -505,7 +505,7 @@ impl Conversation {
                 .order_kind(needs_number)
                 .is_some_and(|it| !sent.order.may_send(it));
             let gets_number = needs_number && request.number == 0;
-            if (must_wait || gets_number && sent.ranges >= RANGES_MAX) && numbering.is_accepted {
+            if must_wait || gets_number && sent.ranges >= RANGES_MAX {
                 break;
             }
             if gets_number {
@@ -524,9 +524,7 @@ impl Conversation {
                 number => numbering.wrap((number, attempt), request.arguments, text, out),
             }
             sent.is_flushing |= request.script == Some(Use::Flush);
-            if request.script == Some(Use::Call)
-                && let Some(scripts) = scripts.filter(|_| !sent.is_flushing)
-            {
+            if request.script == Some(Use::Call) && !sent.is_flushing {
                 for hash in with_args(text, scripts::named).unwrap_or_default() {
                     if let Some(script) = scripts.get(&hash)
                         && note_supplied(&mut self.supplied, hash)

@@ -109,7 +109,8 @@ pub(super) fn on_lost(cx: &mut Cx<'_, Balancer>, key: usize, was_connected: bool
     if client.handover.is_some() {
         return handover::fail(cx, id);
     }
-    let needs_tracking = upstream.is_guarded && client.conversation.settings().is_tracking();
+    // After a failed attempt the next one waits, or a node that closes each connection would be dialed without a pause.
+    let needs_tracking = upstream.was_established && client.conversation.settings().is_tracking();
     if !was_connected || resume_elsewhere(cx, id, &upstream, upstream.is_streaming || is_too_slow) {
         let client = cx.app.clients.get(&id);
         let backoff = client.and_then(|it| it.conversation.backoff());
@@ -141,7 +142,7 @@ fn resume_elsewhere(cx: &mut Cx<'_, Balancer>, id: ConnId, lost: &Upstream, is_c
         () if has_left => Err(Closure::Left),
         () => {
             let node = app.nodes.suspect(lost.node);
-            (client.conversation).on_lost(loss, &node, now, app.numbering.is_accepted)
+            (client.conversation).on_lost(loss, &node, now)
         }
     };
     if let Ok(message) = resumed {

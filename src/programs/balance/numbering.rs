@@ -35,8 +35,8 @@ pub enum Attempt {
 pub struct Numbering {
     session: String,
     last: u64,
-    /// Whether a node has reported that it accepts numbers. Until then writes wait: without a number, one that is
-    /// refused could not be sent to another node.
+    /// Whether a node has reported that it accepts numbers. Until then writes wait: a node that loads its data, or
+    /// has no cluster map yet, would refuse them.
     pub is_accepted: bool,
     /// Bytes of the replies that have arrived since the last acknowledgement.
     unacknowledged: usize,
@@ -59,10 +59,10 @@ impl Numbering {
         }
     }
 
-    /// The number of the next request; 0 if it can have none.
+    /// The number of the next request.
     pub fn next_number(&mut self) -> u64 {
-        self.last += u64::from(self.is_accepted);
-        self.last * u64::from(self.is_accepted)
+        self.last += 1;
+        self.last
     }
 
     /// Appends a request, in RESP or inline, within `REPL ONCE`. `count` is the number of its arguments.

@@ -398,8 +398,6 @@ fn send(cx: &mut Cx<'_, Balancer>, id: ConnId, key: usize) {
     };
     if !client.conversation.has_unsent() {
         return;
-    } else if client.conversation.is_revoking() && !upstream.is_guarded {
-        return disconnect(cx, id);
     } else if !app.fence.admits(upstream.node) {
         announce_fence(cx);
         return pause_client(cx, id);
@@ -408,8 +406,8 @@ fn send(cx: &mut Cx<'_, Balancer>, id: ConnId, key: usize) {
         upstream.active_at = cx.net.now();
     }
     upstream.sent_at = cx.net.now();
-    let (scripts, out) = (upstream.is_guarded.then_some(&app.scripts), &mut app.buffer);
-    (client.conversation).take_unsent(&mut app.numbering, scripts, cx.net.now(), out);
+    let out = &mut app.buffer;
+    (client.conversation).take_unsent(&mut app.numbering, &app.scripts, cx.net.now(), out);
     // Bytes that are only passed on may get no reply.
     client
         .failing_since

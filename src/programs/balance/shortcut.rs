@@ -27,8 +27,7 @@ pub(super) enum Way {
 fn guard_of(own: &Upstream, now: Nanos) -> Option<u64> {
     let is_lagging = own.lags_until == Nanos::MAX;
     let is_due = now.saturating_sub(own.sent_at) > ABSENCE_MAX;
-    let is_working =
-        own.conn.is_some() && own.is_guarded && !own.is_draining && !own.is_half_closed;
+    let is_working = own.conn.is_some() && !own.is_draining && !own.is_half_closed;
     own.guard.filter(|_| is_working && !is_lagging && !is_due)
 }
 

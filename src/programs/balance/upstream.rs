@@ -187,17 +187,20 @@ impl UpstreamProtocol {
             }
             Setting::Commands if has_login => self.next = Setting::Relogin,
             Setting::Commands | Setting::Relogin => self.next = Setting::Guard,
+            // Without a guard, no fence could end the writes of this connection.
+            Setting::Guard if !is_accepted => {
+                connections::abandon(cx, self.key, Loss::Refused);
+                return None;
+            }
             Setting::Guard => {
                 let former_limits = app.limits;
-                if is_accepted {
-                    app.limits.learn(reply);
-                }
+                app.limits.learn(reply);
                 // A client that has announced too long a request may send nothing more until it has its error.
                 if app.limits != former_limits {
                     let waiting = app.clients.iter().filter(|(_, it)| it.input_bytes > 0);
                     waiting.for_each(|(&id, _)| cx.net.post(id, Message::Limits));
                 }
-                (self.next, upstream.is_guarded) = (Setting::OfClient, is_accepted);
+                self.next = Setting::OfClient;
                 // It has connected before a password was required.
                 if app.limits.needs_login && !has_login && relay::return_to_former(cx, self.key) {
                     return None;
@@ -226,6 +229,7 @@ impl UpstreamProtocol {
             return;
         };
         upstream.conn = upstream.opening.take();
+        upstream.was_established = true;
         let (owner, former) = (upstream.owner, upstream.former.take());
         connections::release_former(cx, former);
         if let Some(id) = owner {

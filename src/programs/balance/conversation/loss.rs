@@ -33,7 +33,6 @@ impl Conversation {
         loss: Loss,
         node: &Suspect,
         now: Nanos,
-        can_number: bool,
     ) -> Result<&'static [u8], Closure> {
         let has_waited =
             now.saturating_sub(self.sent.blocked_at) > WAITED && self.sent.order.is_blocked();
@@ -41,7 +40,7 @@ impl Conversation {
         if self.sent.progress.is_backlog() {
             self.requests.iter_mut().for_each(|it| it.was_lost = false);
         }
-        if !self.can_continue() || self.has(Kind::Watch) && !can_number {
+        if !self.can_continue() {
             return Err(Closure::NotRepeatable);
         }
         if is_suspect && self.is_waiting() {

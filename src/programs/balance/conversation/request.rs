@@ -113,6 +113,6 @@ impl Request {
     }
 
     pub(super) fn can_be_repeated(&self) -> bool {
-        self.kind != Kind::Once && (self.number > 0 || !self.kind.is_write())
+        self.kind != Kind::Once
     }
 }

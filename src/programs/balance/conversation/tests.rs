@@ -14,9 +14,11 @@ struct Talk(Conversation, Numbering, Scripts);
 
 impl Talk {
     fn new() -> Talk {
-        let mut numbering = Numbering::new(9);
-        numbering.is_accepted = true;
-        Talk(Conversation::default(), numbering, Scripts::default())
+        Talk(
+            Conversation::default(),
+            Numbering::new(9),
+            Scripts::default(),
+        )
     }
 
     fn add(&mut self, lines: &[&str]) {
@@ -32,7 +34,7 @@ impl Talk {
     fn send(&mut self, lines: &[&str]) -> String {
         self.add(lines);
         let mut out = Vec::new();
-        self.0.take_unsent(&mut self.1, Some(&self.2), 0, &mut out);
+        self.0.take_unsent(&mut self.1, &self.2, 0, &mut out);
         String::from_utf8(out)
             .unwrap()
             .trim_end()
@@ -53,7 +55,7 @@ impl Talk {
     /// Returns true if another node may get the requests at once.
     fn lose(&mut self, loss: Loss) -> bool {
         self.0.on_connected();
-        let result = (self.0).on_lost(loss, &Suspect::default(), 0, self.1.is_accepted);
+        let result = (self.0).on_lost(loss, &Suspect::default(), 0);
         result.is_ok() && !self.0.is_suspended()
     }
 }
@@ -146,14 +148,7 @@ fn a_crash_does_not_count_for_a_request_that_has_waited_in_a_backlog() {
 }
 
 #[test]
-fn a_write_without_a_number_is_not_repeated() {
-    let mut it = Talk(
-        Conversation::default(),
-        Numbering::new(9),
-        Scripts::default(),
-    );
-    assert_eq!(it.send(&["GET a", "INCR a"]), "GET a;INCR a");
-    assert!(!it.lose(Loss::Closed));
+fn an_administrative_command_is_not_repeated() {
     let mut it = Talk::new();
     it.send(&["ACL SETUSER a"]);
     assert!(!it.lose(Loss::Closed));
@@ -425,7 +420,7 @@ fn a_reply_that_resembles_a_message_ends_at_the_timing_mark_after_it() {
             let mut it = Talk::new();
             it.add(&[hello, "SUBSCRIBE a", "EVAL text 0"]);
             let mut sent = Vec::new();
-            it.0.take_unsent(&mut it.1, None, 0, &mut sent);
+            it.0.take_unsent(&mut it.1, &it.2, 0, &mut sent);
             assert!(sent.ends_with(lines::TIMING_MARK));
             for line in ["greeting\n", confirmation, message, reply, message] {
                 assert!(it.reply(line) == Verdict::Pass && !it.0.is_idle());
