@@ -15,9 +15,12 @@ use crate::reactor::protocol::ClientFactory;
 use crate::reactor::timer::Nanos;
 use crate::tls::expiry::Expiry;
 
+use super::budget::Budget;
+use super::buffers::Input;
 use super::conversation::marks::Marks;
 use super::conversation::{Conversation, Loss};
 use super::fence::Fence;
+use super::flow::{self, Backlog, Flow};
 use super::handover::Handover;
 use super::limits::Limits;
 use super::lines::{Expected, Lines};
@@ -72,17 +75,26 @@ pub struct Client {
     pub failing_since: Option<Nanos>,
     /// Whether it waits for its next attempt to find a node.
     pub is_pausing: bool,
-    /// Whether it is not read until its shared requests have their replies.
-    pub is_throttled: bool,
     /// Whether it is about to be disconnected: its requests are not sent.
     pub is_closing: bool,
     /// Whether it gets a connection to a node only for a request: it sends HTTP, or a node has refused it.
     pub connects_on_demand: bool,
-    /// Bytes that it has sent and that are not yet a request.
-    pub input_bytes: usize,
+    /// Whether it sends HTTP, also before its first request.
+    pub sends_http: bool,
+    /// What it has sent and is not yet a request.
+    pub input: Input,
+    /// Whether it is read.
+    pub flow: Flow,
 }
 
 impl Client {
+    /// The bytes of its buffers, without those of its connections.
+    #[inline]
+    pub fn memory(&self) -> usize {
+        let held = self.handover.as_ref().map_or(0, |it| it.held_bytes());
+        self.input.memory() + self.conversation.memory() + held
+    }
+
     /// What the next connection for HTTP must fit; `None`: it sends commands.
     pub fn http_access(&self) -> Option<HttpAccess> {
         let ip = self.address.map(|address| address.ip());
@@ -187,6 +199,8 @@ pub struct Upstream {
     pub guard: Option<u64>,
     /// Whether the node has accepted its settings, also if it has ended since.
     pub was_established: bool,
+    /// Whether it is not read, because its client does not read.
+    pub is_paused: bool,
     /// Until when its client counts as one that reads too slowly.
     pub lags_until: Nanos,
     /// When it was last sent a request.
@@ -241,6 +255,10 @@ pub struct Balancer {
     pub scripts: Scripts,
     /// The limits on clients.
     pub limits: Limits,
+    /// The memory of the clients.
+    pub budget: Budget,
+    /// The clients that wait for it.
+    pub backlog: Backlog,
     /// The guards of connections.
     pub fence: Fence,
     /// The connections on which nodes are asked, by node.
@@ -281,6 +299,10 @@ pub enum Message {
 impl App for Balancer {
     type Message = Message;
 
+    fn begin(cx: &mut Cx<'_, Balancer>) {
+        flow::begin_turn(cx);
+    }
+
     fn commit(cx: &mut Cx<'_, Balancer>) {
         cx.app.sharing.flush(&mut cx.net);
     }
@@ -317,6 +339,8 @@ impl Balancer {
             numbering: Numbering::new(session),
             scripts: common.scripts.clone(),
             limits: Limits::default(),
+            budget: Budget::new(Arc::clone(&common.totals)),
+            backlog: Backlog::default(),
             fence: Fence::new(Arc::clone(&common.guards)),
             watches: BTreeMap::new(),
             metrics: Metrics::new(common.counters.clone()),
@@ -327,6 +351,12 @@ impl Balancer {
             certificates: Expiry::default(),
             is_draining: false,
         }
+    }
+
+    /// The process may use so many bytes of memory from now on.
+    pub fn set_memory(&mut self, bytes: usize) {
+        self.limits.memory_bytes = bytes;
+        self.budget.set_memory(bytes);
     }
 
     /// A client has connected.

@@ -16,12 +16,14 @@ use super::http::HttpProtocol;
 use super::kind::Typed;
 use super::limits::Limits;
 use super::relay::{self, OUTPUT, forward};
-use super::{connections, eviction};
+use super::{buffers, flow};
 
 /// A client that closes its side so soon after its last request may still read an element, as on a node.
 const HALF_CLOSE_MAX: Nanos = 1_000_000_000;
 /// The most requests of one client that a stopping balancer refuses. Their errors take 70 MB.
 const REFUSED_MAX: usize = 1_000_000;
+/// After longer input, a parser may have the positions of many arguments, and is replaced.
+const PARSER_INPUT_BYTES_MAX: usize = 1 << 10;
 /// The reply to a request for which the balancer has no room.
 const TOO_LARGE: &[u8] = b"-ERR the requests without a reply exceed the memory of the balancer\r\n";
 
@@ -29,8 +31,6 @@ const TOO_LARGE: &[u8] = b"-ERR the requests without a reply exceed the memory o
 #[derive(Debug, Default)]
 struct ClientProtocol {
     parser: Parser,
-    /// The beginning of a request that is incomplete.
-    input: Vec<u8>,
     /// When it last sent something.
     received_at: Nanos,
     /// The first bytes, while they may still be the header of a proxy, or HTTP.
@@ -46,13 +46,14 @@ impl ClientProtocol {
         let Some(client) = cx.app.clients.get_mut(&id) else {
             return;
         };
-        let mut kept = std::mem::take(&mut self.input);
+        let mut kept = std::mem::take(&mut client.input.bytes);
         let continues_request = !kept.is_empty();
         if !data.is_empty() {
             (client.conversation).on_input(self.received_at, continues_request, data.len());
+            client.flow.active_at = self.received_at;
         }
         if continues_request {
-            kept.extend_from_slice(data);
+            buffers::append(&mut kept, data);
         }
         let input = if kept.is_empty() { data } else { &kept };
         let router = Router {
@@ -62,10 +63,8 @@ impl ClientProtocol {
         };
         let (count, used) = self.parse(client, &cx.app.limits, router, input);
         client.placement.requests += count;
-        let (limits, conversation) = (&cx.app.limits, &client.conversation);
-        if conversation.bytes() > limits.kept_bytes()
-            || conversation.blocked_bytes() > limits.request_bytes
-        {
+        // A node has this limit too, but does not get the writes that follow a blocking command.
+        if client.conversation.blocked_bytes() > cx.app.limits.request_bytes {
             log::warn!(
                 "closing client {}: too many requests without a reply",
                 cx.net.peer()
@@ -73,18 +72,34 @@ impl ClientProtocol {
             return cx.net.abort_connection();
         }
         cx.app.metrics.counters.requests.inc_by(count);
-        match (kept.is_empty(), used == kept.len()) {
-            (true, _) => kept.extend_from_slice(&data[used..]),
-            (false, true) => kept = Vec::new(),
-            (false, false) => drop(kept.drain(..used)),
+        if continues_request {
+            client.input.bytes = kept;
+            client.input.consume(used);
+        } else if used < data.len() {
+            client.input.bytes = data[used..].to_vec();
         }
-        client.input_bytes = kept.len();
-        self.input = kept;
-        match client.conversation.last_reply() {
-            Some(_) => relay::settle(cx, id),
-            None => forward(cx, id),
+        (client.input).expect(self.parser.announced_bytes(), self.arguments());
+        // An incomplete request is parsed again from its beginning, but a line that is being discarded is gone.
+        let can_restart = self.parser.is_at_start() || !client.input.is_empty();
+        if used > PARSER_INPUT_BYTES_MAX && can_restart {
+            self.parser = Parser::default();
         }
-        eviction::evict(cx);
+        if client.conversation.last_reply().is_some() {
+            return relay::settle(cx, id);
+        }
+        forward(cx, id);
+        flow::regulate(cx, id);
+    }
+
+    /// Number of the arguments that the parser has found in an incomplete request.
+    #[inline]
+    fn arguments(&self) -> usize {
+        self.parser.args(&[]).len()
+    }
+
+    /// Whether an incomplete request of so many bytes is more than the balancer keeps.
+    fn is_too_large(&self, bytes: usize, limits: &Limits) -> bool {
+        bytes + buffers::position_bytes(self.arguments()) > limits.kept_bytes()
     }
 
     /// Adds the requests at the beginning of `input` to the conversation. Returns how many there are, and their length.
@@ -111,7 +126,7 @@ impl ClientProtocol {
             match (self.parser).next(rest, &of_parser, leniency == Leniency::Lenient) {
                 Ok(Progress::Incomplete) => match self.parser.announced_bytes().max(rest.len()) {
                     bytes if bytes > limits.request_bytes => conversation.pass_on(),
-                    bytes if bytes > limits.kept_bytes() => conversation.end_with(TOO_LARGE),
+                    bytes if self.is_too_large(bytes, limits) => conversation.end_with(TOO_LARGE),
                     _ => break,
                 },
                 Ok(Progress::Skipped { consumed }) => at += consumed,
@@ -152,8 +167,10 @@ impl ClientProtocol {
         let mut at = 0;
         while at < input.len() {
             let rest = &input[at..];
-            let fits = rest.len() <= limits.kept_bytes() && refused.count < REFUSED_MAX;
-            match self.parser.next(rest, &of_parser, false) {
+            let progress = self.parser.next(rest, &of_parser, false);
+            let bytes = self.parser.announced_bytes().max(rest.len());
+            let fits = !self.is_too_large(bytes, limits) && refused.count < REFUSED_MAX;
+            match progress {
                 Ok(Progress::Incomplete) if fits => break,
                 Ok(Progress::Request { consumed }) if fits => {
                     refused.count += 1;
@@ -176,9 +193,12 @@ impl ClientProtocol {
     /// At the end of the input: a last line without a newline gets an error.
     fn reject_rest(&mut self, cx: &mut Cx<'_, Balancer>) {
         let (id, opening) = (cx.net.id(), self.opening.take());
-        let rest = opening.map_or_else(|| std::mem::take(&mut self.input), |it| it.bytes);
-        if let Some(client) = cx.app.clients.get_mut(&id)
-            && client.conversation.last_reply().is_none()
+        let Some(client) = cx.app.clients.get_mut(&id) else {
+            return;
+        };
+        let input = std::mem::take(&mut client.input);
+        let rest = opening.map_or(input.bytes, |it| it.bytes);
+        if client.conversation.last_reply().is_none()
             && request::is_cut(&rest, client.conversation.leniency() != Leniency::Strict)
         {
             if client.conversation.is_raw() {
@@ -190,6 +210,12 @@ impl ClientProtocol {
             relay::settle(cx, id);
         }
     }
+}
+
+/// Whether the client of this connection has sent a part of a request.
+fn has_input(cx: &Cx<'_, Balancer>) -> bool {
+    let client = cx.app.clients.get(&cx.net.id());
+    client.is_some_and(|it| !it.input.is_empty())
 }
 
 /// Whether the line at the beginning of `input` is a comment in a line format.
@@ -219,6 +245,7 @@ impl Protocol<Balancer> for ClientProtocol {
         cx.net.use_io_thread(cx.app.io_threads);
         cx.app.add_client(cx.net.id(), cx.net.peer());
         relay::connect_idle(cx, cx.net.id());
+        flow::regulate(cx, cx.net.id());
     }
 
     fn data_received(&mut self, cx: &mut Cx<'_, Balancer>, data: &[u8]) {
@@ -244,7 +271,7 @@ impl Protocol<Balancer> for ClientProtocol {
     fn message(&mut self, cx: &mut Cx<'_, Balancer>, message: Message) {
         if let Some(http) = &mut self.http {
             http.message(cx, message);
-        } else if message == Message::Limits && !self.input.is_empty() {
+        } else if message == Message::Limits && has_input(cx) {
             self.parser = Parser::default();
             self.add_input(cx, &[]);
         }
@@ -257,6 +284,9 @@ impl Protocol<Balancer> for ClientProtocol {
     }
 
     fn read_closed(&mut self, cx: &mut Cx<'_, Balancer>) {
+        if let Some(http) = &mut self.http {
+            return http.read_closed(cx);
+        }
         self.reject_rest(cx);
         let has_left = cx.net.now() - self.received_at >= HALF_CLOSE_MAX;
         let client = cx.app.clients.get_mut(&cx.net.id());
@@ -273,11 +303,14 @@ impl Protocol<Balancer> for ClientProtocol {
     }
 
     fn pause_producing(&mut self, cx: &mut Cx<'_, Balancer>) {
-        connections::pause(cx, cx.net.id());
+        flow::regulate(cx, cx.net.id());
     }
 
     fn resume_producing(&mut self, cx: &mut Cx<'_, Balancer>) {
-        connections::resume(cx);
+        match &mut self.http {
+            Some(http) => http.resume_producing(cx),
+            None => flow::on_drained(cx),
+        }
     }
 
     fn connection_lost(&mut self, cx: &mut Cx<'_, Balancer>, _: &Reason) {

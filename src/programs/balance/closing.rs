@@ -6,8 +6,10 @@ use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
 
 use super::balancer::{Balancer, Client};
+use super::buffers;
 use super::connections::abandon;
 use super::conversation::Loss;
+use super::flow;
 use super::relay::disconnect;
 
 /// Whether a client gets errors before it is disconnected. None can follow the beginning of a reply.
@@ -16,7 +18,7 @@ fn gets_errors(app: &Balancer, client: &Client) -> bool {
     app.limits.answers_before_closing
         && client.http.is_none()
         && !upstream.is_some_and(|it| it.is_streaming)
-        && client.conversation.needs_errors(client.input_bytes > 0)
+        && client.conversation.needs_errors(!client.input.is_empty())
 }
 
 /// Disconnects a client, after errors for its requests if their pipeline may have written. No further request is sent.
@@ -31,7 +33,7 @@ pub(super) fn begin(cx: &mut Cx<'_, Balancer>, id: ConnId) {
     // Its connection lingers, and no other node may get its requests meanwhile.
     let key = client.upstream.take();
     if gets_errors {
-        cx.net.resume_reading_of(id);
+        flow::regulate(cx, id);
         let until = cx.net.now() + DELAY_NANOS_MAX;
         finish_when_quiet(cx, id, None, until);
     } else {
@@ -51,12 +53,12 @@ fn finish_when_quiet(cx: &mut Cx<'_, Balancer>, id: ConnId, before: Option<usize
     if client.conversation.is_revoking() {
         return;
     }
-    let bytes = Some(client.conversation.bytes() + client.input_bytes);
+    let bytes = Some(client.conversation.bytes() + client.input.bytes.len());
     if bytes != before && cx.net.now() < until {
         (cx.net).call_later(QUIET, move |cx| finish_when_quiet(cx, id, bytes, until));
         return;
     }
-    cx.net.write_to(id, &client.conversation.last_replies());
+    buffers::write(&mut cx.net, id, &mut client.conversation.last_replies());
     client.conversation.fail();
     disconnect(cx, id);
 }

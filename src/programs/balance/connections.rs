@@ -1,4 +1,4 @@
-//! Opens, pauses and closes the connections to the nodes.
+//! Opens and closes the connections to the nodes.
 
 use std::time::Duration;
 
@@ -7,7 +7,6 @@ use crate::reactor::app::Cx;
 use crate::reactor::id::{ConnId, ConnectorId};
 use crate::reactor::net::Net;
 use crate::reactor::protocol::ClientFactory;
-use crate::reactor::timer::Nanos;
 
 use super::balancer::{Balancer, Former, Scanner, Upstream};
 use super::conversation::Loss;
@@ -15,8 +14,6 @@ use super::nodes::Node;
 use crate::wire::decode::{Decoder, Limits};
 use crate::wire::replies::{Replies, Responses};
 
-/// If a node closes a connection so soon after its subscriber has not read, that is the reason.
-const LAG: Nanos = 3_000_000_000;
 /// As long as a node waits for the end of a TLS handshake.
 pub(super) const HANDSHAKE_GRACE: Duration = Duration::from_secs(10);
 
@@ -51,6 +48,7 @@ pub(super) fn open(cx: &mut Cx<'_, Balancer>, node: usize, id: ConnId) -> usize 
         is_streaming: false,
         guard: None,
         was_established: false,
+        is_paused: false,
         lags_until: 0,
         sent_at: cx.net.now(),
         active_at: cx.net.now(),
@@ -133,25 +131,4 @@ pub(super) fn abandon(cx: &mut Cx<'_, Balancer>, key: usize, loss: Loss) {
         }
         retire(cx.app, key);
     }
-}
-
-/// A client does not read its replies: the node that sends them must wait.
-pub fn pause(cx: &mut Cx<'_, Balancer>, id: ConnId) {
-    if let Some(conn) = set_lag(cx.app, id, Nanos::MAX) {
-        cx.net.pause_reading_of(conn);
-    }
-}
-
-/// The client of this connection reads again.
-pub fn resume(cx: &mut Cx<'_, Balancer>) {
-    if let Some(conn) = set_lag(cx.app, cx.net.id(), cx.net.now() + LAG) {
-        cx.net.resume_reading_of(conn);
-    }
-}
-
-/// Notes until when a client counts as one that reads too slowly. Returns its connection to a node.
-fn set_lag(app: &mut Balancer, id: ConnId, until: Nanos) -> Option<ConnId> {
-    let upstream = app.upstreams.get_mut(app.clients.get(&id)?.upstream?)?;
-    upstream.lags_until = until;
-    upstream.conn
 }

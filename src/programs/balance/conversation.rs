@@ -41,6 +41,7 @@ use crate::wire::http::Method;
 use crate::wire::reply::ReplyFormat;
 use crate::wire::request::Args;
 
+use super::buffers::{self, READ_BYTES};
 use super::kind::{self, Kind, Queued, Typed};
 use super::lines;
 use super::nodes::Suspect;
@@ -56,6 +57,12 @@ use request::Request;
 
 /// Bytes that the buffer of an idle client keeps.
 const IDLE_BYTES_MAX: usize = 16 << 10;
+/// The bytes that `REPL ONCE`, or the header with the guard, add to a request at most.
+const WRAPPING_BYTES: usize = 256;
+/// The bytes of the error for a [refused](RefusedRest) request, about.
+const REFUSAL_BYTES: usize = 80;
+/// The memory of an element of a set or a map besides its text, in bytes.
+pub(super) const ENTRY_BYTES: usize = 96;
 /// Scripts of which a connection remembers that its node has them.
 const SUPPLIED_MAX: usize = 256;
 /// Ranges of numbers without a reply, beyond which a client's next write waits: they must fit into `REPL GUARD`.
@@ -245,10 +252,58 @@ impl Conversation {
         self.sent.count > 0
     }
 
-    /// The memory of the requests that another node would need, in bytes.
+    /// The bytes of the requests that another node would need.
     pub fn bytes(&self) -> usize {
-        let count = self.requests.len() + self.prepared.len();
-        self.text.len() - self.begin + self.prepared_bytes + count * size_of::<Request>()
+        self.pending_bytes() + self.prepared_bytes()
+    }
+
+    /// The bytes of those without a reply.
+    #[inline]
+    pub fn pending_bytes(&self) -> usize {
+        self.text.len() - self.begin + self.requests.len() * size_of::<Request>()
+    }
+
+    /// The bytes of the answered ones, such as the commands of an open transaction.
+    #[inline]
+    pub fn prepared_bytes(&self) -> usize {
+        self.prepared_bytes + self.prepared.capacity() * size_of::<(Request, Vec<u8>)>()
+    }
+
+    /// The bytes of the errors that the client will get for its [refused](Self::refused) requests.
+    #[inline]
+    pub fn refusal_bytes(&self) -> usize {
+        self.refused.map_or(0, |it| it.count * REFUSAL_BYTES)
+    }
+
+    /// The capacity of the buffers for requests, in bytes.
+    #[inline]
+    pub fn request_memory(&self) -> usize {
+        self.text.capacity()
+            + self.requests.capacity() * size_of::<Request>()
+            + self.prepared_bytes()
+    }
+
+    /// All its memory that depends on what the client has sent, in bytes.
+    #[inline]
+    pub fn memory(&self) -> usize {
+        let state =
+            self.settings.bytes() + self.subscriptions.bytes() + self.supplied.len() * ENTRY_BYTES;
+        self.request_memory() + self.early_reply_bytes() + self.refusal_bytes() + state
+    }
+
+    /// Frees most of each buffer that is less than a quarter full, but leaves it `kept_bytes`.
+    #[inline]
+    pub fn shrink(&mut self, kept_bytes: usize) {
+        if self.text.capacity() > kept_bytes.max(4 * self.text.len()) {
+            self.text.shrink_to(kept_bytes.max(2 * self.text.len()));
+        }
+        let kept = kept_bytes / size_of::<Request>();
+        if self.requests.capacity() > kept.max(4 * self.requests.len()) {
+            self.requests.shrink_to(kept.max(2 * self.requests.len()));
+        }
+        if self.prepared.is_empty() && self.prepared.capacity() > kept {
+            self.prepared = Vec::new();
+        }
     }
 
     /// Whether there is something to send.
@@ -447,11 +502,21 @@ impl Conversation {
     }
 
     fn push(&mut self, request: Request, bytes: &[u8]) {
-        self.text.extend_from_slice(bytes);
+        buffers::append(&mut self.text, bytes);
+        if self.requests.len() == self.requests.capacity() {
+            self.grow_requests();
+        }
         self.unsent_writes += usize::from(request.kind.is_write());
         self.format_changes += usize::from(request.may_change_format);
         self.standing.routed_reads += usize::from(request.is_routed_read());
         self.requests.push_back(request);
+    }
+
+    #[cold]
+    fn grow_requests(&mut self) {
+        let len = self.requests.len();
+        let capacity = buffers::grown(len * size_of::<Request>()) / size_of::<Request>();
+        self.requests.reserve_exact((capacity - len).max(4));
     }
 
     /// From now on, bytes are only passed on.
@@ -461,7 +526,7 @@ impl Conversation {
 
     /// The client has sent bytes that are only passed on.
     pub fn on_raw(&mut self, bytes: &[u8]) {
-        self.text.extend_from_slice(bytes);
+        buffers::append(&mut self.text, bytes);
     }
 
     /// The next requests are sent through a new connection.
@@ -471,7 +536,8 @@ impl Conversation {
         self.lose_credit();
     }
 
-    /// Appends the requests that the node may get now.
+    /// Appends the requests that the node may get now, until `out` would congest its connection. The others follow
+    /// when that has drained.
     pub fn take_unsent(
         &mut self,
         numbering: &mut Numbering,
@@ -485,7 +551,7 @@ impl Conversation {
         let is_held = self.delivery.holds_requests();
         let mut previous = sent.count.checked_sub(1).map(|at| self.requests[at].kind);
         for request in self.requests.range_mut(sent.count..) {
-            if is_held && request.hidden.is_none() {
+            if is_held && request.hidden.is_none() || out.len() > READ_BYTES {
                 break;
             }
             let kind = request.kind;
@@ -518,6 +584,9 @@ impl Conversation {
                 true => Attempt::Repeated,
                 false => Attempt::First,
             };
+            if text.len() > READ_BYTES {
+                out.reserve_exact(text.len() + WRAPPING_BYTES);
+            }
             let start = out.len();
             match request.number {
                 0 => out.extend_from_slice(text),
@@ -544,6 +613,7 @@ impl Conversation {
             self.marks.end(out);
             // Bytes that are only passed on are not needed again.
             out.extend(self.text.drain(self.begin + sent.bytes..));
+            self.shrink(IDLE_BYTES_MAX);
         }
     }
 
@@ -572,11 +642,7 @@ impl Conversation {
         if self.begin * 2 >= self.text.len() {
             self.text.drain(..self.begin);
             self.begin = 0;
-        }
-        if self.text.is_empty() {
-            self.text.shrink_to(IDLE_BYTES_MAX);
-            self.requests
-                .shrink_to(IDLE_BYTES_MAX / size_of::<Request>());
+            self.shrink(IDLE_BYTES_MAX);
         }
     }
 

@@ -15,7 +15,7 @@ use super::relay::{
     UNKNOWN, connect_idle, disconnect, errors, give_up, is_late, log_closure, pause_client,
     pause_client_for, raise_fence, reply_unknown, settle,
 };
-use super::{closing, handover};
+use super::{closing, flow, handover};
 
 /// Moves the clients of a node to others: all of them, or those that lose nothing by it. Of these, a client that still
 /// gets replies moves when it has all. A subscriber would have a gap, so it waits for its [handover] if it can.
@@ -79,6 +79,15 @@ pub(super) fn on_cluster_restarted(cx: &mut Cx<'_, Balancer>) {
 
 /// The connection to a node was closed, or could not be established.
 pub(super) fn on_lost(cx: &mut Cx<'_, Balancer>, key: usize, was_connected: bool) {
+    let owner = cx.app.upstreams.get(key).and_then(|it| it.owner);
+    continue_elsewhere(cx, key, was_connected);
+    if let Some(id) = owner {
+        flow::regulate(cx, id);
+    }
+}
+
+/// Removes a connection to a node that has ended, and lets its client continue on another one if it can.
+fn continue_elsewhere(cx: &mut Cx<'_, Balancer>, key: usize, was_connected: bool) {
     let now = cx.net.now();
     retire(cx.app, key);
     let Some(mut upstream) = cx.app.upstreams.try_remove(key) else {
@@ -105,7 +114,6 @@ pub(super) fn on_lost(cx: &mut Cx<'_, Balancer>, key: usize, was_connected: bool
         return;
     };
     client.upstream = None;
-    cx.net.resume_reading_of(id);
     if client.handover.is_some() {
         return handover::fail(cx, id);
     }

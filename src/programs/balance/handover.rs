@@ -20,12 +20,10 @@ use super::connections::release;
 use super::conversation::closure::Closure;
 use super::conversation::delivery::Delivery;
 use super::lines::Expected;
-use super::{failover, relay};
+use super::{buffers, failover, flow, relay};
 
 /// Time for a handover. A node that stops waits about as long.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// Bytes of messages that may be held, as many as a node keeps for a subscriber that does not read.
-const HELD_BYTES_MAX: usize = 32 << 20;
 
 /// The move of one subscriber.
 #[derive(Debug)]
@@ -44,8 +42,19 @@ impl Handover {
     /// Takes the output of the new connection if it has to wait.
     pub(super) fn hold(&mut self, out: &mut Vec<u8>) {
         if self.former.is_some() {
-            self.held.append(out);
+            buffers::append(&mut self.held, out);
+            out.clear();
         }
+    }
+
+    /// The memory of the held messages, in bytes.
+    pub(super) fn held_bytes(&self) -> usize {
+        self.held.capacity()
+    }
+
+    /// The key of the former connection, until its last message has arrived.
+    pub(super) fn former(&self) -> Option<usize> {
+        self.former
     }
 }
 
@@ -81,7 +90,7 @@ pub(super) fn begin(cx: &mut Cx<'_, Balancer>, id: ConnId) -> bool {
     let target = app
         .nodes
         .choose_for_subscriber(client.need(), upstream.node, now);
-    let (Some(target), Some(conn), Some(guard)) = (target, upstream.conn, upstream.guard) else {
+    let (Some(target), Some(_), Some(guard)) = (target, upstream.conn, upstream.guard) else {
         return false;
     };
     if conversation.is_waiting() || upstream.is_streaming {
@@ -98,7 +107,6 @@ pub(super) fn begin(cx: &mut Cx<'_, Balancer>, id: ConnId) -> bool {
     }));
     upstream.owner = None;
     upstream.former_owner = Some(id);
-    cx.net.resume_reading_of(conn);
     cx.net.call_later(TIMEOUT, move |cx| {
         let handover = cx.app.clients.get(&id).and_then(|it| it.handover.as_ref());
         if handover.is_some_and(|it| it.guard == guard) {
@@ -106,6 +114,7 @@ pub(super) fn begin(cx: &mut Cx<'_, Balancer>, id: ConnId) -> bool {
         }
     });
     relay::forward(cx, id);
+    flow::regulate(cx, id);
     true
 }
 
@@ -116,13 +125,16 @@ pub(super) fn on_former_data(cx: &mut Cx<'_, Balancer>, key: usize, id: ConnId, 
         let Ok((used, is_complete)) = upstream.scanner.next(data, Expected::Any) else {
             return fail(cx, id);
         };
-        (upstream.partial).extend_from_slice(data.split_off(..used).unwrap_or_default());
+        buffers::append(
+            &mut upstream.partial,
+            data.split_off(..used).unwrap_or_default(),
+        );
         if !is_complete {
             return;
         }
-        let message = std::mem::take(&mut upstream.partial);
+        let mut message = std::mem::take(&mut upstream.partial);
         match Mark::parse(&message) {
-            None => _ = cx.net.write_to(id, &message),
+            None => buffers::write(&mut cx.net, id, &mut message),
             Some(Mark::Cut) => {
                 release_former(cx, id);
                 return advance(cx, id);
@@ -144,13 +156,10 @@ pub(super) fn advance(cx: &mut Cx<'_, Balancer>, id: ConnId) {
     let Some(handover) = &mut client.handover else {
         return;
     };
-    if handover.held.len() > HELD_BYTES_MAX {
-        return fail(cx, id);
-    }
     if handover.former.is_some() {
         return;
     }
-    cx.net.write_buf_to(id, &mut handover.held);
+    buffers::write(&mut cx.net, id, &mut std::mem::take(&mut handover.held));
     if client.conversation.delivery == Delivery::Cut {
         client.conversation.delivery = Delivery::Complete;
         client.handover = None;

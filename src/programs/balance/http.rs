@@ -14,9 +14,9 @@ use crate::wire::http::{
 };
 use crate::wire::opening::{Found, Opening};
 
-use super::balancer::{Balancer, HttpRequest, Message};
+use super::balancer::{Balancer, Client, HttpRequest, Message};
 use super::relay::{self, OUTPUT, forward};
-use super::{connections, eviction};
+use super::{buffers, flow};
 
 /// Silence after which a connection is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -32,9 +32,8 @@ pub(super) struct HttpProtocol {
     /// The first bytes, while they may still be the header of a proxy.
     opening: Option<Box<Opening>>,
     parser: Parser,
-    input: Vec<u8>,
-    /// The present request as it was received.
-    request: Vec<u8>,
+    /// The bytes at the beginning of the client's input that the parser has used.
+    parsed: usize,
 }
 
 impl HttpProtocol {
@@ -48,34 +47,51 @@ impl HttpProtocol {
         })
     }
 
-    /// Reads requests until one waits for a node, and notes the memory of the rest.
+    /// Reads requests until one waits for a node, or the client has to read its responses.
     fn run(&mut self, cx: &mut Cx<'_, Balancer>) {
-        self.read_requests(cx);
-        if self.input.is_empty() {
-            self.input = Vec::new();
+        let id = cx.net.id();
+        let Some(client) = cx.app.clients.get_mut(&id) else {
+            return;
+        };
+        let input = std::mem::take(&mut client.input.bytes);
+        let used = self.read_requests(cx, &input);
+        self.parsed -= used;
+        if let Some(client) = cx.app.clients.get_mut(&id) {
+            client.input.bytes = input;
+            client.input.consume(used);
+            let missing = self.parser.head().map_or(0, |(_, bytes)| bytes);
+            client.input.expect(self.parsed + missing, 0);
         }
-        if let Some(client) = cx.app.clients.get_mut(&cx.net.id()) {
-            client.input_bytes = self.input.len() + self.request.len();
+        // Only now, so that a long request is never in three buffers.
+        if used > 0 {
+            forward(cx, id);
         }
+        flow::regulate(cx, id);
     }
 
-    fn read_requests(&mut self, cx: &mut Cx<'_, Balancer>) {
+    /// Returns the bytes of the complete requests that it has taken from the beginning of `input`.
+    fn read_requests(&mut self, cx: &mut Cx<'_, Balancer>, input: &[u8]) -> usize {
         let id = cx.net.id();
-        while !cx.net.is_disconnecting() {
+        let mut start = 0;
+        while !cx.net.is_disconnecting() && !cx.net.is_congested() {
             let client = cx.app.clients.get(&id);
             let Some(client) = client.filter(|client| client.conversation.is_idle()) else {
-                return;
+                break;
             };
-            let (used, progress) = match self.parser.next(&self.input, cx.app.limits.body_bytes()) {
+            let rest = &input[self.parsed..];
+            let (used, progress) = match self.parser.next(rest, cx.app.limits.body_bytes()) {
                 Ok(parsed) => parsed,
-                Err(error) => return respond(cx, &problem(error.status, error.reason), true, true),
-            };
-            self.request.extend(self.input.drain(..used));
-            match progress {
-                Progress::Incomplete if client.conversation.has_ended() => {
-                    return cx.net.lose_connection();
+                Err(error) => {
+                    respond(cx, &problem(error.status, error.reason), true, true);
+                    break;
                 }
-                Progress::Incomplete => return,
+            };
+            self.parsed += used;
+            // The node gets the request as it was received.
+            self.parser.drop_body();
+            match progress {
+                Progress::Incomplete if client.conversation.has_ended() => cx.net.lose_connection(),
+                Progress::Incomplete => break,
                 Progress::Continue => cx.net.write(b"HTTP/1.1 100 Continue\r\n\r\n"),
                 Progress::Request(mut request) => {
                     if self.is_on_main_port && request.path == "/" && !request.accepts_html() {
@@ -83,19 +99,21 @@ impl HttpProtocol {
                         if !cx.app.http_hosts.is_empty()
                             && let Err(response) = site::check(&request, "balancer", names)
                         {
-                            return respond(cx, &response, request.method != Method::Head, true);
+                            respond(cx, &response, request.method != Method::Head, true);
+                            break;
                         }
                         "/health".clone_into(&mut request.path);
                     }
-                    let bytes = std::mem::take(&mut self.request);
-                    begin(cx, &request, &bytes);
+                    begin(cx, &request, &input[start..self.parsed]);
+                    start = self.parsed;
                 }
             }
         }
+        start
     }
 }
 
-/// Answers a request, or sends it to a node.
+/// Answers a request, or adds it to those for a node.
 fn begin(cx: &mut Cx<'_, Balancer>, request: &Request, bytes: &[u8]) {
     let (id, now) = (cx.net.id(), cx.net.now());
     let app = &mut *cx.app;
@@ -141,7 +159,6 @@ fn begin(cx: &mut Cx<'_, Balancer>, request: &Request, bytes: &[u8]) {
             is_last: !request.keeps_alive,
         });
         client.conversation.on_http_request(request.method, bytes);
-        forward(cx, id);
     }
 }
 
@@ -176,9 +193,11 @@ impl Protocol<Balancer> for HttpProtocol {
                 _ => self.data_received(cx, &opening.bytes),
             };
         }
-        self.input.extend_from_slice(data);
+        if let Some(client) = cx.app.clients.get_mut(&cx.net.id()) {
+            buffers::append(&mut client.input.bytes, data);
+            client.flow.active_at = cx.net.now();
+        }
         self.run(cx);
-        eviction::evict(cx);
     }
 
     fn read_closed(&mut self, cx: &mut Cx<'_, Balancer>) {
@@ -188,11 +207,12 @@ impl Protocol<Balancer> for HttpProtocol {
     }
 
     fn pause_producing(&mut self, cx: &mut Cx<'_, Balancer>) {
-        connections::pause(cx, cx.net.id());
+        flow::regulate(cx, cx.net.id());
     }
 
     fn resume_producing(&mut self, cx: &mut Cx<'_, Balancer>) {
-        connections::resume(cx);
+        flow::on_drained(cx);
+        self.run(cx);
     }
 
     fn message(&mut self, cx: &mut Cx<'_, Balancer>, _: Message) {
@@ -201,7 +221,8 @@ impl Protocol<Balancer> for HttpProtocol {
 
     fn timed_out(&mut self, cx: &mut Cx<'_, Balancer>) {
         let client = cx.app.clients.get(&cx.net.id());
-        if client.is_none_or(|client| client.conversation.is_idle()) {
+        let is_waiting = |it: &Client| !it.conversation.is_idle() || it.flow.awaits_room();
+        if !client.is_some_and(is_waiting) {
             cx.net.lose_connection();
         }
     }

@@ -14,19 +14,15 @@ const KEPT_BYTES_MAX: usize = 1 << 30;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
     /// The memory that the process may use, in bytes.
-    pub memory_bytes: usize,
+    pub(super) memory_bytes: usize,
     /// Of the node that was connected last: `proto-max-bulk-len`.
     argument_bytes: usize,
     /// Its `client-query-buffer-limit`.
     pub request_bytes: usize,
-    /// Its `maxmemory-clients`; 0: none.
-    pub(super) clients_bytes: usize,
     /// Whether its clients have to log in.
     pub(super) needs_login: bool,
     /// Whether its `unknown-outcome` demands errors before a connection with a pending write is closed.
     pub(super) answers_before_closing: bool,
-    /// The memory of all clients when it was last added up, and the bytes that this loop had received until then.
-    pub(super) measured: (usize, u64),
 }
 
 impl Default for Limits {
@@ -36,9 +32,7 @@ impl Default for Limits {
             argument_bytes: ARGUMENT_BYTES_MAX,
             request_bytes: usize::MAX,
             answers_before_closing: true,
-            clients_bytes: 0,
             needs_login: false,
-            measured: (0, 0),
         }
     }
 }
@@ -48,9 +42,9 @@ impl Limits {
     pub fn learn(&mut self, reply: &[u8]) {
         let words = str::from_utf8(reply).unwrap_or_default().split_whitespace();
         let numbers: Vec<usize> = words.filter_map(|word| word.parse().ok()).collect();
-        if let [argument, request, clients, login, ..] = numbers[..] {
+        if let [argument, request, _, login, ..] = numbers[..] {
             (self.argument_bytes, self.request_bytes) = (argument, request);
-            (self.clients_bytes, self.needs_login) = (clients, login == 1);
+            self.needs_login = login == 1;
             self.answers_before_closing = numbers.get(4) != Some(&0);
         }
     }
@@ -63,9 +57,15 @@ impl Limits {
         }
     }
 
-    /// Bytes of the requests of a client that are kept until their replies arrive. They are copied several times.
+    /// Bytes of the requests of a client that are kept until their replies arrive.
     pub fn kept_bytes(&self) -> usize {
         KEPT_BYTES_MAX.min(self.memory_bytes / 8)
+    }
+
+    /// The capacity that the buffers for those bytes may have.
+    #[inline]
+    pub fn buffer_bytes(&self) -> usize {
+        self.kept_bytes() + self.kept_bytes() / 4
     }
 
     /// Longest body of an HTTP request.

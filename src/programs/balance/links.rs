@@ -17,7 +17,7 @@ use super::conversation::{Loss, Verdict};
 use super::relay::{self, OUTPUT};
 use super::sharing::{Awaited, LinkState};
 use super::state::RELOGIN;
-use super::{connections, eviction, failover};
+use super::{buffers, connections, failover, flow};
 
 /// A link is closed after this time without a request.
 const UNUSED: Nanos = 10_000_000_000;
@@ -104,14 +104,16 @@ fn deliver(cx: &mut Cx<'_, Balancer>, awaited: Awaited, answer: SharedAnswer<'_>
     let conversation = &mut client.conversation;
     let verdict =
         conversation.on_shared_answer(awaited.serial, answer, &mut app.numbering, &mut app.buffer);
+    let has_long_replies = conversation.early_reply_bytes() > REPLY_BYTES_MAX;
     if !app.buffer.is_empty() {
         client.failing_since = None;
-        cx.net.write_buf_to(id, &mut app.buffer);
+        buffers::write(&mut cx.net, id, &mut app.buffer);
     }
     match (verdict, client.upstream) {
         (Verdict::Pass, _) => relay::settle(cx, id),
         (Verdict::Repeat(loss), Some(own)) => connections::abandon(cx, own, loss),
         (Verdict::Close(closure), _) => failover::close(cx, id, closure),
+        _ if has_long_replies => flow::regulate(cx, id),
         _ => {}
     }
 }
@@ -123,8 +125,8 @@ fn on_lost(cx: &mut Cx<'_, Balancer>, key: usize) {
     let is_suspect = matches!(link.state, LinkState::Open(_) | LinkState::Retired(_));
     let was_open = link.is_accepted;
     (link.state, link.is_accepted) = (LinkState::Closed(now + link.pause.max(PAUSE)), false);
-    let all = std::mem::take(&mut link.awaited);
     let suspect = is_suspect.then(|| cx.app.nodes.suspect(link.node));
+    let all = cx.app.sharing.take_all_awaited(key);
     if !was_open {
         end_login(cx, key);
     }
@@ -200,8 +202,7 @@ impl LinkProtocol {
         let mut reader = Reader::new(&frame[memchr::memchr(b'\n', frame)? + 1..]);
         while reader.left() > 0 {
             let (id, answer) = SharedAnswer::take(&mut reader)?;
-            let awaited = &mut cx.app.sharing.links[self.key].awaited;
-            let awaited = awaited.try_remove(id.try_into().ok()?)?;
+            let awaited = cx.app.sharing.take_awaited(self.key, id)?;
             deliver(cx, awaited, answer);
         }
         let link = &mut cx.app.sharing.links[self.key];
@@ -253,7 +254,6 @@ impl Protocol<Balancer> for LinkProtocol {
             cx.app.sharing.links[self.key].state = LinkState::Abandoned;
             cx.net.abort_connection();
         }
-        eviction::evict(cx);
     }
 
     fn read_closed(&mut self, cx: &mut Cx<'_, Balancer>) {

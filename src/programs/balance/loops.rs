@@ -2,13 +2,14 @@
 //!
 //! Each loop is a reactor with its own clients, client session, watches and connections, like a further balancer. They
 //! share what a client would notice if it connected to another loop: the guards and their [fence](super::fence), the
-//! choice of the cluster, scripts, the limits of memory, and the metrics.
+//! choice of the cluster, scripts, the [budget](super::budget) of memory, and the metrics.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use crate::client::choice::Choice;
 
+use super::budget::Totals;
 use super::fence::Guards;
 use super::metrics::Counters;
 use super::scripts::Scripts;
@@ -20,14 +21,8 @@ pub struct Holdings {
     pub clients: usize,
     /// Its connections to nodes.
     pub connections: usize,
-    /// The memory of its clients, in bytes.
-    pub bytes: usize,
-    /// The same without the clients that `maxmemory-clients` spares.
-    pub evictable_bytes: usize,
-    /// That of the largest client, in bytes.
-    pub largest_bytes: usize,
-    /// That of the largest client that `maxmemory-clients` does not spare.
-    pub largest_evictable_bytes: usize,
+    /// Whether one of its clients waits for the [overdraft](super::budget).
+    pub needs_overdraft: bool,
 }
 
 /// The state that all loops share.
@@ -37,6 +32,7 @@ pub struct Common {
     pub(super) choice: Arc<Mutex<Choice>>,
     pub(super) scripts: Scripts,
     pub(super) counters: Counters,
+    pub(super) totals: Arc<Totals>,
     holdings: Arc<[Mutex<Holdings>]>,
     /// Number of the loops that have been started.
     started: Arc<AtomicUsize>,
@@ -51,6 +47,7 @@ impl Common {
             choice: Arc::new(Mutex::new(choice)),
             scripts: Scripts::default(),
             counters: Counters::default(),
+            totals: Arc::default(),
             holdings: (0..loops).map(|_| Mutex::default()).collect(),
             started: Arc::default(),
         }
@@ -101,10 +98,7 @@ impl Siblings {
         others.fold(Holdings::default(), |all, it| Holdings {
             clients: all.clients + it.clients,
             connections: all.connections + it.connections,
-            bytes: all.bytes + it.bytes,
-            evictable_bytes: all.evictable_bytes + it.evictable_bytes,
-            largest_bytes: all.largest_bytes.max(it.largest_bytes),
-            largest_evictable_bytes: all.largest_evictable_bytes.max(it.largest_evictable_bytes),
+            needs_overdraft: all.needs_overdraft || it.needs_overdraft,
         })
     }
 }

@@ -18,21 +18,24 @@
 //! - [`admission`]: only nodes of the balancer's cluster are used.
 //! - [`fence`]: the writes of disconnected clients do not arrive late.
 //! - [`upstream`]: a connection to a node. [`lines`]: its replies after `HELLO LINE` and `HELLO JSON`.
-//! - [`scripts`]: for nodes that lack them. [`limits`], [`eviction`]: on the memory of clients.
+//! - [`flow`]: which connections are read. [`budget`]: the memory of all clients. [`buffers`]: how it grows.
+//! - [`scripts`]: for nodes that lack them. [`limits`]: on one client.
 //! - [`balancer`]: the state of a loop. [`loops`]: what several ones have in common.
 //! - [`metrics`]: for Prometheus.
 //! - [`process`]: the command line. `serve`: threads and signals. [`files`]: certificates and the password.
 
 pub mod admission;
 pub mod balancer;
+pub mod budget;
+pub mod buffers;
 pub mod client;
 pub mod closing;
 pub mod connections;
 pub mod conversation;
-pub mod eviction;
 pub mod failover;
 pub mod fence;
 pub mod files;
+pub mod flow;
 pub mod handover;
 pub mod http;
 pub mod kind;

@@ -28,7 +28,7 @@ use super::conversation::closure::Closure;
 use super::conversation::{Loss, RefusedRest};
 use super::nodes::Need;
 use super::shortcut::{self, Way};
-use super::{closing, failover, handover};
+use super::{buffers, closing, failover, flow, handover};
 
 /// How long clients wait for a node before they get an error.
 const WAIT: Nanos = 10_000_000_000;
@@ -42,12 +42,10 @@ pub(super) const UNKNOWN: Failure<'_> = Failure::new(
     Outcome::Unknown,
     "UNKNOWN the node that ran the command was lost: it may have been executed",
 );
-/// Bytes that the buffer for requests and replies keeps.
-const BUFFER_BYTES_MAX: usize = 1 << 20;
-/// A value of any length must fit. Reading is paused long before.
+/// Above the high watermark, the [other side](flow) is not read. The buffers of the kernel keep the connection busy.
 pub const OUTPUT: OutputLimits = OutputLimits {
-    high_bytes: 256 << 10,
-    low_bytes: 64 << 10,
+    high_bytes: buffers::READ_BYTES,
+    low_bytes: buffers::READ_BYTES / 4,
     hard_bytes: usize::MAX,
 };
 
@@ -87,9 +85,6 @@ fn send_home(cx: &mut Cx<'_, Balancer>, id: ConnId) {
     let Some(client) = app.clients.get_mut(&id) else {
         return;
     };
-    if std::mem::take(&mut client.is_throttled) {
-        cx.net.resume_reading_of(id);
-    }
     if let Some(key) = client.upstream {
         let (upstream, need) = (&mut app.upstreams[key], client.need());
         let conversation = &client.conversation;
@@ -151,12 +146,12 @@ pub(super) fn return_to_former(cx: &mut Cx<'_, Balancer>, key: usize) -> bool {
     };
     release(cx, key, true);
     cx.app.upstreams[former.key].owner = Some(id);
-    cx.net.resume_reading_of(former.conn);
     if let Some(client) = cx.app.clients.get_mut(&id) {
         client.upstream = Some(former.key);
         client.conversation.stay(former.marks);
     }
     forward(cx, id);
+    flow::regulate(cx, id);
     true
 }
 
@@ -191,6 +186,7 @@ pub fn find_opening(cx: &mut Cx<'_, Balancer>, opening: &mut Opening) -> Found {
 /// The client of this connection sends HTTP.
 pub fn become_http(cx: &mut Cx<'_, Balancer>) {
     if let Some(client) = cx.app.clients.get_mut(&cx.net.id()) {
+        client.sends_http = true;
         client.connects_on_demand = true;
         if let Some(key) = client.upstream.take() {
             release(cx, key, true);
@@ -228,12 +224,13 @@ pub fn leave(cx: &mut Cx<'_, Balancer>) {
     let is_idle = client.conversation.is_idle() && !client.conversation.is_raw();
     let (upstream, is_revoking) = (client.upstream.take(), client.conversation.revoke());
     (client.is_closing, client.failing_since) = (false, None);
+    client.input = buffers::Input::default();
     if let Some(key) = upstream {
         release(cx, key, is_idle);
     }
     match is_revoking {
-        true => forward(cx, id),
-        false => drop(cx.app.clients.remove(&id)),
+        true => settle(cx, id),
+        false => drop(flow::remove_client(cx.app, id)),
     }
 }
 
@@ -243,7 +240,7 @@ pub(super) fn disconnect(cx: &mut Cx<'_, Balancer>, id: ConnId) {
     if !client.is_some_and(|it| it.conversation.is_revoking()) {
         return cx.net.lose(id);
     }
-    if let Some(key) = cx.app.clients.remove(&id).and_then(|it| it.upstream) {
+    if let Some(key) = flow::remove_client(cx.app, id).and_then(|it| it.upstream) {
         release(cx, key, true);
     }
 }
@@ -270,7 +267,9 @@ pub fn drain(cx: &mut Cx<'_, Balancer>) {
             continue;
         }
         conversation.end_with(b"");
-        let is_cut = conversation.is_amid_pipeline(now, client.input_bytes > 0);
+        // The rest of a pipeline may not have been read.
+        let has_more = !client.input.is_empty() || client.flow.is_paused();
+        let is_cut = conversation.is_amid_pipeline(now, has_more);
         if sends_errors && is_cut && conversation.needs_errors(true) {
             let until = now + DELAY_NANOS_MAX;
             conversation.refused = Some(RefusedRest { count: 0, until });
@@ -396,7 +395,8 @@ fn send(cx: &mut Cx<'_, Balancer>, id: ConnId, key: usize) {
     let Some(conn) = upstream.conn.filter(|_| !upstream.is_half_closed) else {
         return;
     };
-    if !client.conversation.has_unsent() {
+    // The requests are kept anyway, so their copies wait until the node reads.
+    if !client.conversation.has_unsent() || cx.net.is_congested_of(conn) {
         return;
     } else if !app.fence.admits(upstream.node) {
         announce_fence(cx);
@@ -415,8 +415,7 @@ fn send(cx: &mut Cx<'_, Balancer>, id: ConnId, key: usize) {
     if let Some(guard) = upstream.guard.filter(|_| client.http.is_some()) {
         add_header(out, GUARD_HEADER, &app.fence.text(guard));
     }
-    cx.net.write_buf_to(conn, out);
-    out.shrink_to(BUFFER_BYTES_MAX);
+    buffers::write(&mut cx.net, conn, out);
     if client.conversation.has_ended() {
         pass_on_end(cx, id);
     }
@@ -448,7 +447,14 @@ fn announce_fence(cx: &mut Cx<'_, Balancer>) {
 }
 
 /// Continues after a client has got replies: with its next requests, or with the end of its connection.
+#[inline]
 pub(super) fn settle(cx: &mut Cx<'_, Balancer>, id: ConnId) {
+    send_or_end(cx, id);
+    flow::regulate(cx, id);
+}
+
+/// Sends the next requests of a client, or ends its connection if it has its last reply.
+fn send_or_end(cx: &mut Cx<'_, Balancer>, id: ConnId) {
     let app = &mut *cx.app;
     let Some(client) = app.clients.get_mut(&id) else {
         return;
@@ -461,16 +467,20 @@ pub(super) fn settle(cx: &mut Cx<'_, Balancer>, id: ConnId) {
     if !conversation.is_idle() || conversation.is_raw() && last_reply.is_none() {
         return forward(cx, id);
     }
+    let is_streaming = |key: usize| app.upstreams.get(key).is_some_and(|it| it.is_streaming);
+    if last_reply.is_some() && client.upstream.is_some_and(is_streaming) {
+        // The last reply follows the rest of a long message.
+        return;
+    }
     if let Some(refused) = conversation.refused {
         let now = cx.net.now();
         let may_send_more =
-            !has_ended && conversation.is_amid_pipeline(now, client.input_bytes > 0);
+            !has_ended && conversation.is_amid_pipeline(now, !client.input.is_empty());
         if may_send_more && now < refused.until {
-            // Reading may have paused while the earlier requests had no replies.
-            return cx.net.resume_reading_of(id);
+            return;
         }
         conversation.write_refusals(&mut app.buffer);
-        cx.net.write_buf_to(id, &mut app.buffer);
+        buffers::write(&mut cx.net, id, &mut app.buffer);
         return disconnect(cx, id);
     }
     let is_last = match &client.http {
@@ -524,7 +534,6 @@ pub(super) fn reply_unknown(cx: &mut Cx<'_, Balancer>, id: ConnId) {
         (client.is_closing, client.failing_since) = (false, None);
         let errors = client.conversation.fail_and_continue(UNKNOWN, NO_NODE);
         cx.net.write_to(id, &errors);
-        cx.net.resume_reading_of(id);
     }
 }
 
@@ -538,7 +547,7 @@ pub(super) fn reject(cx: &mut Cx<'_, Balancer>, key: usize, reply: &[u8]) {
         let is_early = client.conversation.is_idle() && !client.conversation.is_raw();
         if is_early && reply.starts_with(b"-DENIED ") {
             client.connects_on_demand = true;
-        } else if client.conversation.needs_errors(client.input_bytes > 0) {
+        } else if client.conversation.needs_errors(!client.input.is_empty()) {
             // The client would take `reply` for the result of a write that another node may have executed, or repeat
             // its whole pipeline.
             closing::begin(cx, id);

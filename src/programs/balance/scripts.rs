@@ -85,9 +85,12 @@ pub fn named(args: Args<'_>) -> Vec<String> {
 pub struct Scripts(Arc<Mutex<Generations>>);
 
 impl Scripts {
-    /// Adds a script, and returns its hash.
+    /// Adds a script, unless it is longer than a generation, and returns its hash.
     pub fn learn(&self, text: &[u8], is_loaded: bool) -> String {
         let hash = hash(text);
+        if text.len() > GENERATION_BYTES_MAX {
+            return hash;
+        }
         let mut all = lock(&self.0);
         if all.get(&hash).is_none_or(|it| is_loaded && !it.is_loaded) {
             let text = text.into();

@@ -195,7 +195,7 @@ fn run(mut reactor: Loop) {
 
 /// Applies the `limits` of this process, and later ones.
 fn follow_memory_limit(cx: &mut Cx<'_, Balancer>, limits: Memory) {
-    cx.app.limits.memory_bytes = limits.least();
+    cx.app.set_memory(limits.least());
     cx.net.call_later(LIMITS_INTERVAL, move |cx| {
         follow_memory_limit(cx, limits.changed_limits().unwrap_or(limits));
     });

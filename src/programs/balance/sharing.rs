@@ -204,6 +204,8 @@ pub struct Sharing {
     pub links: Slab<Link>,
     /// Their keys, by node and settings.
     keys: BTreeMap<(usize, Rc<Profile>), usize>,
+    /// Number of the requests of all links without a response.
+    awaited_count: usize,
     /// The links with requests of this turn.
     unsent: Vec<usize>,
     /// The beginning of each frame.
@@ -222,6 +224,7 @@ impl Sharing {
             rules: Rules::default(),
             links: Slab::new(),
             keys: BTreeMap::new(),
+            awaited_count: 0,
             unsent: Vec::new(),
             sessions,
             logins_wait_until: 0,
@@ -293,7 +296,29 @@ impl Sharing {
         let id = link.awaited.insert(awaited) as u64;
         SharedRequest { id, ..request }.put(&mut link.frame);
         link.frame_count += 1;
+        self.awaited_count += 1;
         debug_assert!(link.frame_count <= REQUESTS_MAX, "no room was made");
+    }
+
+    /// Number of the requests of all links without a response.
+    #[inline]
+    pub(super) fn awaited_count(&self) -> usize {
+        self.awaited_count
+    }
+
+    /// Removes the request of a link that has got its response; `None` if it has none with this id.
+    #[inline]
+    pub(super) fn take_awaited(&mut self, key: usize, id: u64) -> Option<Awaited> {
+        let awaited = self.links[key].awaited.try_remove(id.try_into().ok()?)?;
+        self.awaited_count -= 1;
+        Some(awaited)
+    }
+
+    /// Removes all requests of a link that has ended.
+    pub(super) fn take_all_awaited(&mut self, key: usize) -> Slab<Awaited> {
+        let all = std::mem::take(&mut self.links[key].awaited);
+        self.awaited_count -= all.len();
+        all
     }
 
     /// Whether a link has requests of this turn.

@@ -1,18 +1,21 @@
 //! Chooses between a client's own connection and the [shared ones](super::sharing).
 
+use crate::command::multiplex::REPLY_BYTES_MAX;
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
 
 use super::balancer::{Balancer, Upstream};
+use super::budget::{Budget, Watermark};
+use super::flow::WINDOW_BYTES;
 use super::sharing::Awaited;
 
 /// After this time, the next request uses the client's own connection: its node counts the idle time, and the client
 /// may have to move.
 const ABSENCE_MAX: Nanos = 1_000_000_000;
 
-/// A longer backlog of a client uses its own connection, where a slow node slows the client down.
-const BACKLOG_BYTES_MAX: usize = 1 << 20;
+/// A pipeline with longer replies uses its client's own connection: they would delay those of the other clients.
+const REPLY_WINDOW_BYTES: usize = 64 << 10;
 
 /// What has become of the unsent requests of a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,10 +28,17 @@ pub(super) enum Way {
 
 /// The guard of a client's own connection, if its requests may leave that now.
 fn guard_of(own: &Upstream, now: Nanos) -> Option<u64> {
-    let is_lagging = own.lags_until == Nanos::MAX;
     let is_due = now.saturating_sub(own.sent_at) > ABSENCE_MAX;
     let is_working = own.conn.is_some() && !own.is_draining && !own.is_half_closed;
-    own.guard.filter(|_| is_working && !is_lagging && !is_due)
+    own.guard.filter(|_| is_working && !is_due)
+}
+
+/// Whether the replies to so many shared reads fit into the budget, even if each is as long as a node allows. A shared
+/// connection is always read.
+#[inline]
+fn has_room(budget: &Budget, reads: usize) -> bool {
+    let fits = reads * REPLY_BYTES_MAX <= budget.bytes_at(Watermark::Pipelines);
+    fits && budget.is_below(Watermark::Replies)
 }
 
 /// Sends the requests of a client on shared connections, if they may take those.
@@ -43,11 +53,11 @@ pub(super) fn send(cx: &mut Cx<'_, Balancer>, id: ConnId) -> Way {
         true => Way::Shared,
         false => Way::Own,
     };
-    if conversation.unsent_bytes() > BACKLOG_BYTES_MAX {
+    // Its own connection has no window of requests, and can be paused without delaying other clients.
+    let is_bulk = conversation.pending_bytes() > WINDOW_BYTES
+        || conversation.expected_reply_bytes() > REPLY_WINDOW_BYTES;
+    if is_bulk || cx.net.is_congested_of(id) {
         conversation.end_routing();
-        if otherwise == Way::Shared && !std::mem::replace(&mut client.is_throttled, true) {
-            cx.net.pause_reading_of(id);
-        }
         return otherwise;
     }
     let is_allowed = conversation.may_share(&app.sharing.rules, nodes.routes_version);
@@ -61,6 +71,11 @@ pub(super) fn send(cx: &mut Cx<'_, Balancer>, id: ConnId) -> Way {
     };
     if otherwise == Way::Own && conversation.is_waiting() {
         return Way::Shared;
+    }
+    let requests = app.sharing.awaited_count() + conversation.next_shards().len();
+    if !conversation.is_burst() && !has_room(&app.budget, requests * app.siblings.loops()) {
+        conversation.end_routing();
+        return otherwise;
     }
     let profile = conversation.profile(client.address);
     let mut chosen = std::mem::take(&mut app.sharing.chosen);

@@ -9,6 +9,8 @@ use crate::wire::encode::encode_request;
 use crate::wire::reply::ReplyFormat;
 use crate::wire::request::{Args, Limits, Parser, Progress};
 
+use super::conversation::ENTRY_BYTES;
+
 /// Precedes each stored login. Its password may have been changed since, and must not lock out its address then.
 pub const RELOGIN: &[u8] = b"REPL RELOGIN\r\n";
 
@@ -33,6 +35,11 @@ fn encoded<'w>(words: impl IntoIterator<Item = &'w [u8]>) -> Vec<u8> {
     let mut text = Vec::new();
     encode_request(&words.into_iter().collect::<Vec<_>>(), &mut text);
     text
+}
+
+/// The memory of a setting or a subscription with this text, in bytes.
+fn entry_bytes(text: &[u8]) -> usize {
+    text.len() + ENTRY_BYTES
 }
 
 /// A part of the state, in the order in which they are restored.
@@ -72,8 +79,9 @@ pub struct Settings {
     early: BTreeSet<Part>,
     format: ReplyFormat,
     reads_replicas: bool,
-    avoids_eviction: bool,
     acks_on_leader: bool,
+    /// The memory of the parts.
+    bytes: usize,
 }
 
 impl Settings {
@@ -90,17 +98,18 @@ impl Settings {
             CommandId::Select => Part::Database,
             CommandId::ClientSetname => Part::Name,
             CommandId::ClientSetinfo => Part::Library(args.at(2).to_ascii_lowercase()),
-            CommandId::ClientNoEvict => {
-                self.avoids_eviction = parse::is(args.at(2), "ON");
-                Part::NoEvict
-            }
+            CommandId::ClientNoEvict => Part::NoEvict,
             CommandId::ClientNoTouch => Part::NoTouch,
             CommandId::ClientAck => {
                 self.acks_on_leader = parse::is(args.at(2), "LEADER");
                 Part::Ack
             }
             CommandId::ClientTracking if parse::is(args.at(2), "OFF") => {
-                return (self.parts).retain(|part, _| !matches!(part, Part::Tracking(_)));
+                let is_kept = |part: &Part| !matches!(part, Part::Tracking(_));
+                self.parts.retain(|part, _| is_kept(part));
+                self.early.retain(is_kept);
+                self.bytes = self.parts.values().map(|it| entry_bytes(it)).sum();
+                return;
             }
             CommandId::ClientTracking => Part::Tracking(text.clone()),
             id => {
@@ -116,7 +125,9 @@ impl Settings {
             true => self.early.remove(&part),
             false => self.early.insert(part.clone()),
         };
-        self.parts.insert(part, text);
+        self.bytes += entry_bytes(&text);
+        let former = self.parts.insert(part, text);
+        self.bytes -= former.map_or(0, |it| entry_bytes(&it));
     }
 
     fn apply_hello(&mut self, args: Args<'_>) {
@@ -192,9 +203,10 @@ impl Settings {
         self.acks_on_leader
     }
 
-    /// Whether `maxmemory-clients` spares the client.
-    pub fn avoids_eviction(&self) -> bool {
-        self.avoids_eviction
+    /// Their memory in bytes.
+    #[inline]
+    pub fn bytes(&self) -> usize {
+        self.bytes
     }
 
     /// Whether the client has logged in.
@@ -249,31 +261,46 @@ impl Topic {
 
 /// The subscriptions of a client.
 #[derive(Debug, Default)]
-pub struct Subscriptions([BTreeSet<Vec<u8>>; 3]);
+pub struct Subscriptions {
+    /// By topic.
+    names: [BTreeSet<Vec<u8>>; 3],
+    /// The memory of the names.
+    bytes: usize,
+}
 
 impl Subscriptions {
     /// Whether there are none.
     pub fn is_empty(&self) -> bool {
-        self.0.iter().all(BTreeSet::is_empty)
+        self.bytes == 0
+    }
+
+    /// Their memory in bytes.
+    #[inline]
+    pub fn bytes(&self) -> usize {
+        self.bytes
     }
 
     /// How many confirmations a node sends for a request.
     pub fn confirmations(&self, topic: Topic, args: Args<'_>) -> usize {
         match args.len() {
-            1 => self.0[topic as usize].len().max(1),
+            1 => self.names[topic as usize].len().max(1),
             len => len - 1,
         }
     }
 
     /// Applies a request that has succeeded.
     pub fn apply(&mut self, topic: Topic, adds: bool, args: Args<'_>) {
-        let names = &mut self.0[topic as usize];
-        match (adds, args.len()) {
-            (true, _) => names.extend(args.skip(1).iter().map(<[u8]>::to_vec)),
-            (false, 1) => names.clear(),
-            (false, _) => args.skip(1).iter().for_each(|name| {
-                names.remove(name);
-            }),
+        let names = &mut self.names[topic as usize];
+        if !adds && args.len() == 1 {
+            self.bytes -= names.iter().map(|it| entry_bytes(it)).sum::<usize>();
+            names.clear();
+        }
+        for name in args.skip(1).iter() {
+            if adds && names.insert(name.to_vec()) {
+                self.bytes += entry_bytes(name);
+            } else if !adds && names.remove(name) {
+                self.bytes -= entry_bytes(name);
+            }
         }
     }
 
@@ -285,7 +312,7 @@ impl Subscriptions {
             (Topic::ShardChannel, "SSUBSCRIBE"),
         ];
         all.into_iter().flat_map(|(topic, command)| {
-            let names = self.0[topic as usize].iter();
+            let names = self.names[topic as usize].iter();
             names.map(move |name| (topic, encoded([command.as_bytes(), name])))
         })
     }

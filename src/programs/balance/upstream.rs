@@ -17,6 +17,8 @@ use crate::reactor::timer::Nanos;
 use crate::wire::opening::proxy_header;
 
 use super::balancer::{Balancer, Message, Scanner, Upstream};
+use super::budget::{Budget, Watermark};
+use super::buffers::{self, READ_BYTES};
 use super::connections::{self, HANDSHAKE_GRACE, answer_in_reply, retire};
 use super::conversation::closure::Closure;
 use super::conversation::marks::Received;
@@ -24,7 +26,7 @@ use super::conversation::{Conversation, Loss, Verdict};
 use super::lines::{self, Expected};
 use super::relay::{self, OUTPUT, reject};
 use super::state::RELOGIN;
-use super::{eviction, failover, handover, watch};
+use super::{failover, flow, handover, watch};
 use crate::wire::replies::Malformed;
 
 /// Unused connections for HTTP are closed after this time. Nodes close theirs after 60 s.
@@ -37,7 +39,9 @@ const REFUSALS: [&[u8]; 3] = [
 ];
 /// A longer reply is passed on as it arrives. If its node is lost meanwhile, the client is disconnected.
 const HELD_BYTES_MAX: usize = 16 << 20;
-/// Bytes at the beginning of such a reply that show its kind.
+/// A shorter reply is held even without room in the budget.
+const HELD_BYTES_MIN: usize = READ_BYTES / 2;
+/// Bytes at the beginning of a streamed reply that show its kind.
 const HEAD_BYTES: usize = 64;
 /// The request for the cluster id on a connection for HTTP.
 const HTTP_QUESTION: &[u8] = b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n";
@@ -197,7 +201,7 @@ impl UpstreamProtocol {
                 app.limits.learn(reply);
                 // A client that has announced too long a request may send nothing more until it has its error.
                 if app.limits != former_limits {
-                    let waiting = app.clients.iter().filter(|(_, it)| it.input_bytes > 0);
+                    let waiting = app.clients.iter().filter(|(_, it)| !it.input.is_empty());
                     waiting.for_each(|(&id, _)| cx.net.post(id, Message::Limits));
                 }
                 self.next = Setting::OfClient;
@@ -240,6 +244,7 @@ impl UpstreamProtocol {
                 cx.net.write_buf_to(id, &mut cx.app.buffer);
             }
             relay::forward(cx, id);
+            flow::regulate(cx, id);
         }
     }
 
@@ -247,7 +252,8 @@ impl UpstreamProtocol {
     fn relay(&self, cx: &mut Cx<'_, Balancer>, data: &[u8]) {
         let upstream = cx.app.upstreams.get(self.key);
         if let Some(id) = upstream.and_then(|it| it.former_owner) {
-            return handover::on_former_data(cx, self.key, id, data);
+            handover::on_former_data(cx, self.key, id, data);
+            return flow::regulate(cx, id);
         }
         let Some(id) = upstream.and_then(|it| it.owner) else {
             return cx.net.abort_connection();
@@ -265,16 +271,18 @@ impl UpstreamProtocol {
         if let Some(handover) = moving {
             handover.hold(&mut out);
         }
-        cx.net.write_buf_to(id, &mut out);
+        buffers::write(&mut cx.net, id, &mut out);
         cx.app.buffer = out;
         match result {
-            Ok(()) if is_moving => handover::advance(cx, id),
+            Ok(()) if is_moving => {
+                handover::advance(cx, id);
+                flow::regulate(cx, id);
+            }
             Ok(()) => relay::settle(cx, id),
             Err(Stop::Repeat(loss)) => connections::abandon(cx, self.key, loss),
             Err(Stop::Close(closure)) => failover::close(cx, id, closure),
         }
         watch::acknowledge(cx, false);
-        eviction::evict(cx);
     }
 }
 
@@ -313,16 +321,23 @@ fn take_replies(
         }
         let (used, is_complete) = upstream.scanner.next(data, expected)?;
         let piece = data.split_off(..used).unwrap_or_default();
-        add_piece(upstream, piece, is_complete, out);
+        if is_http && !upstream.is_streaming {
+            begin_streaming(upstream, out);
+        }
         if !is_complete {
+            add_piece(upstream, piece, &client.conversation, &mut app.budget, out);
             break;
+        }
+        if !upstream.is_streaming && !upstream.partial.is_empty() {
+            // The later replies of this read may follow it in the same buffer.
+            upstream.partial.reserve_exact(piece.len() + data.len());
+            upstream.partial.extend_from_slice(piece);
         }
         let (whole, was_streamed) = (
             std::mem::take(&mut upstream.partial),
             std::mem::take(&mut upstream.is_streaming),
         );
         let reply = if whole.is_empty() { piece } else { &whole };
-        let rest = if was_streamed { &[] } else { reply };
         let conversation = &mut client.conversation;
         // Invalidations and other messages arrive also from a node that answers nothing.
         let is_message = !is_http && conversation.is_message(reply);
@@ -332,7 +347,17 @@ fn take_replies(
         } else {
             conversation.on_reply(now, reply, &mut app.numbering, &app.scripts)
         };
-        apply(conversation, verdict, rest, out)?;
+        if was_streamed {
+            // No verdict can take back the beginning. A client that is disconnected does not get the end.
+            let is_ended = matches!(verdict, Verdict::Close(_));
+            out.extend_from_slice(if is_ended { &[] } else { piece });
+            apply(conversation, verdict, &[], out)?;
+        } else if whole.len() > READ_BYTES && verdict == Verdict::Pass && out.is_empty() {
+            // A long reply is not copied.
+            *out = whole;
+        } else {
+            apply(conversation, verdict, reply, out)?;
+        }
         conversation.pass_overtakers(out);
         if was_streamed {
             conversation.lose_credit();
@@ -344,22 +369,56 @@ fn take_replies(
     Ok(())
 }
 
-/// Keeps a piece of the present reply until that is complete, or appends it to `out` if the reply is streamed. A reply
-/// in one piece is not copied.
-#[inline]
-fn add_piece(upstream: &mut Upstream, piece: &[u8], is_complete: bool, out: &mut Vec<u8>) {
-    let is_http = matches!(upstream.scanner, Scanner::Responses(_));
-    let partial = &mut upstream.partial;
-    if !upstream.is_streaming && (is_http || partial.len() > HELD_BYTES_MAX) {
-        upstream.is_streaming = true;
-        out.extend_from_slice(partial);
-        partial.truncate(HEAD_BYTES);
-        partial.shrink_to_fit();
+/// Keeps a piece of an incomplete reply, or appends it to `out` if the reply is streamed.
+fn add_piece(
+    upstream: &mut Upstream,
+    piece: &[u8],
+    conversation: &Conversation,
+    budget: &mut Budget,
+    out: &mut Vec<u8>,
+) {
+    if !upstream.is_streaming && !hold(&mut upstream.partial, piece.len(), conversation, budget) {
+        begin_streaming(upstream, out);
     }
-    if upstream.is_streaming {
-        out.extend_from_slice(piece);
-    } else if !is_complete || !partial.is_empty() {
-        partial.extend_from_slice(piece);
+    match upstream.is_streaming {
+        true => out.extend_from_slice(piece),
+        false => upstream.partial.extend_from_slice(piece),
+    }
+}
+
+/// Makes room for so many further bytes of an incomplete reply. Returns false if it has to be streamed instead.
+fn hold(
+    partial: &mut Vec<u8>,
+    bytes: usize,
+    conversation: &Conversation,
+    budget: &mut Budget,
+) -> bool {
+    let needed = partial.len() + bytes;
+    if partial.len() > HELD_BYTES_MAX {
+        return false;
+    }
+    if needed <= partial.capacity() || partial.len() < HELD_BYTES_MIN {
+        return true;
+    }
+    let capacity = buffers::grown(partial.capacity()).max(needed);
+    let has_room = budget.reserve(capacity - partial.capacity(), Watermark::Replies);
+    if !has_room && conversation.passes_unchanged(partial) {
+        return false;
+    }
+    partial.reserve_exact(capacity - partial.len());
+    true
+}
+
+/// Passes on the present reply so far, and keeps only its first bytes.
+fn begin_streaming(upstream: &mut Upstream, out: &mut Vec<u8>) {
+    upstream.is_streaming = true;
+    let head = upstream.partial[..upstream.partial.len().min(HEAD_BYTES)].to_vec();
+    let mut held = std::mem::replace(&mut upstream.partial, head);
+    if out.is_empty() && !held.is_empty() {
+        held.reserve_exact(2 * READ_BYTES);
+        *out = held;
+    } else {
+        out.append(&mut held);
     }
 }
 
@@ -442,13 +501,18 @@ impl Protocol<Balancer> for UpstreamProtocol {
 
     fn pause_producing(&mut self, cx: &mut Cx<'_, Balancer>) {
         if let Some(owner) = cx.app.upstreams.get(self.key).and_then(|it| it.owner) {
-            cx.net.pause_reading_of(owner);
+            flow::regulate(cx, owner);
         }
     }
 
     fn resume_producing(&mut self, cx: &mut Cx<'_, Balancer>) {
         if let Some(owner) = cx.app.upstreams.get(self.key).and_then(|it| it.owner) {
-            cx.net.resume_reading_of(owner);
+            relay::forward(cx, owner);
+            flow::regulate(cx, owner);
+        }
+        // Output is flushed after the frames of a turn are sent.
+        if cx.app.sharing.has_unsent() {
+            cx.net.request_turn();
         }
     }
 

@@ -16,7 +16,7 @@ use crate::wire::decode::{Decoder, Limits, Value};
 
 use super::balancer::{Balancer, Client, Message};
 use super::state::RELOGIN;
-use super::{eviction, failover, handover, links, rebalance, relay};
+use super::{failover, flow, handover, links, rebalance, relay};
 
 /// Time between two questions.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -310,9 +310,7 @@ fn tick(cx: &mut Cx<'_, Balancer>) {
     }
     rebalance::tick(cx.app, now);
     links::tick(cx);
-    if cx.app.siblings.loops() > 1 {
-        eviction::measure(cx);
-    }
+    flow::tick(cx);
     acknowledge(cx, true);
 }
 

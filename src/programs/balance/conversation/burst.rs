@@ -22,7 +22,7 @@ const BURST_BYTES_MAX: usize = 64 << 10;
 impl Conversation {
     /// Whether all requests without a reply are one burst. A write joins only a burst, so the last one shows that.
     #[inline]
-    pub(super) fn is_burst(&self) -> bool {
+    pub fn is_burst(&self) -> bool {
         let last = self.requests.back();
         last.is_some_and(|it| it.shard.is_some() && it.kind.is_write())
     }

@@ -29,6 +29,10 @@ pub enum Closure {
     Malformed,
     /// The cluster id that it has read is no longer that of the nodes.
     NewClusterId,
+    /// Its requests without a reply exceed the limit of one client, and no reply will free their memory.
+    TooManyRequests,
+    /// Other clients need its memory.
+    NoMemory,
 }
 
 impl fmt::Display for Closure {
@@ -45,6 +49,8 @@ impl fmt::Display for Closure {
             Closure::Undecided => "the leader keeps changing, and its write may have been executed",
             Closure::NoNode => "no node has answered for ten seconds, and it has a transaction or a write that may have been executed",
             Closure::NewClusterId => "the cluster has restarted, and no longer has the id that it has read",
+            Closure::TooManyRequests => "its transaction or its requests without a reply exceed the limit of one client",
+            Closure::NoMemory => "the memory of the balancer is exhausted, and it is among the largest clients",
             Closure::Malformed => "its node has sent a malformed reply",
         })
     }

@@ -69,6 +69,8 @@ pub(super) struct Standing {
     /// How often in a row it has waited for all replies before its next commands on keys. It falls with each
     /// declined burst.
     pub(super) streak: u32,
+    /// The moving average of the length of its replies to reads, in bytes.
+    pub(super) reply_bytes: usize,
     /// The shards of its present or last burst.
     pub(super) burst: Burst,
     /// Those settings, and its address and name for requests.

@@ -126,6 +126,7 @@ impl Conversation {
             self.push(request, &text);
         }
         let mut rest = &text[begin..];
+        self.text.reserve_exact(rest.len());
         let mut reports = BTreeSet::new();
         for (at, mut request) in old.into_iter().enumerate() {
             let replacement;
@@ -271,6 +272,7 @@ impl Conversation {
             .drain(..)
             .filter(|it| it.hidden.is_none())
             .count();
+        self.shrink(0);
         (count + usize::from(self.is_raw), is_whole)
     }
 

@@ -6,7 +6,7 @@ use crate::wire::opening;
 use crate::wire::reply::ReplyFormat;
 use crate::wire::request::Args;
 
-use super::super::kind::{Kind, Typed};
+use super::super::kind::{Kind, Queued, Typed};
 use super::super::lines;
 use super::super::numbering::Numbering;
 use super::super::scripts::{self, Scripts, Use};
@@ -38,6 +38,17 @@ impl Conversation {
             _ if self.settings.format() == ReplyFormat::Resp3 => false,
             _ => (is_subscribing || !self.subscriptions.is_empty()) && replies::is_message(reply),
         }
+    }
+
+    /// Whether the client gets the reply or message that begins with `head` as it is, and the rest of it changes no
+    /// state. Only then may it get the beginning before the end has arrived.
+    pub fn passes_unchanged(&self, head: &[u8]) -> bool {
+        let first = self.requests.front();
+        let is_hidden = first.is_some_and(|it| it.hidden.is_some() || it.confirmed > 0);
+        // The reply to EXEC shows which settings of the transaction have succeeded.
+        let is_setting = |it: &(Request, _)| it.0.kind == Kind::Queued(Queued::Setting);
+        let has_settings = self.prepared.iter().any(is_setting);
+        self.delivery == Delivery::Complete && !(is_hidden || has_settings || lines::is_error(head))
     }
 
     /// The node has sent a reply, of which `reply` is at least the beginning.

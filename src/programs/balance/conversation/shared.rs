@@ -74,6 +74,9 @@ impl Conversation {
     #[inline]
     pub(super) fn earn_credit(&mut self, kind: Kind, is_error: bool, bytes: usize) {
         let standing = &mut self.standing;
+        if kind == Kind::Read {
+            standing.reply_bytes = (7 * standing.reply_bytes + bytes.min(REPLY_BYTES_MAX)) / 8;
+        }
         match kind {
             Kind::Setting | Kind::Reset | Kind::Queued(Queued::Setting) => {
                 (standing.credit, standing.profile) = (0, None);
@@ -116,7 +119,14 @@ impl Conversation {
         self.text.len() - self.begin - self.sent.bytes
     }
 
+    /// The bytes that the replies to a window of its shared reads are likely to have.
+    #[inline]
+    pub fn expected_reply_bytes(&self) -> usize {
+        self.standing.routed_reads.min(WINDOW) * self.standing.reply_bytes
+    }
+
     /// Bytes of the replies that wait for earlier ones.
+    #[inline]
     pub fn early_reply_bytes(&self) -> usize {
         let of_burst = self.overtakers.iter().map(|it| it.replies.len());
         self.sent.flight.bytes + of_burst.sum::<usize>()
@@ -148,7 +158,7 @@ impl Conversation {
 
     /// The shards of the unsent requests that fit into the window, if the client [may share](Self::may_share).
     #[inline]
-    pub fn next_shards(&self) -> impl Iterator<Item = u16> {
+    pub fn next_shards(&self) -> impl ExactSizeIterator<Item = u16> {
         let unsent = self
             .requests
             .range(self.sent.count..self.requests.len().min(WINDOW));
