@@ -14,6 +14,7 @@ use crate::wire::replies::{self, Replies};
 
 use super::balancer::Balancer;
 use super::conversation::{Loss, Verdict};
+use super::nodes::{Fate, SUSPECTED};
 use super::relay::{self, OUTPUT};
 use super::sharing::{Awaited, LinkState};
 use super::state::RELOGIN;
@@ -27,6 +28,10 @@ const PAUSE: Nanos = 200_000_000;
 const OPENING_MAX: Nanos = 10_000_000_000;
 /// The time after which nodes have forgotten a failed login.
 const REJECTED: Nanos = 660_000_000_000;
+/// A link that awaits responses sends a [probe](super::sharing::Probe) after this time without input.
+const SILENT: Nanos = 250_000_000;
+/// The reply to a probe.
+const EMPTY_FRAME: &[u8] = b"$0\r\n\r\n";
 /// Longest frame of responses.
 const FRAME_BYTES_MAX: usize = 2 * REQUESTS_MAX * REPLY_BYTES_MAX;
 
@@ -53,7 +58,37 @@ pub(super) fn tick(cx: &mut Cx<'_, Balancer>) {
         }
     }
     ended.into_iter().for_each(|key| app.sharing.remove(key));
+    probe_silent(cx);
     open_wanted(cx);
+}
+
+/// Closes the links whose packets are dropped, so that their clients continue on their own connections. Silence alone
+/// does not show that: a write may wait long for its commit, and a node may be busy.
+fn probe_silent(cx: &mut Cx<'_, Balancer>) {
+    let (now, app) = (cx.net.now(), &mut *cx.app);
+    for (_, link) in &mut app.sharing.links {
+        let (LinkState::Open(conn) | LinkState::Retired(conn)) = link.state else {
+            continue;
+        };
+        if let Some(probe) = &link.probe {
+            let is_overdue = now > probe.sent_at + SUSPECTED;
+            let has_node_answered = app.nodes.fate(&probe.node) != Fate::Unknown;
+            if is_overdue && has_node_answered {
+                let address = &app.nodes.get(link.node).address;
+                log::warn!(
+                    "closing a shared connection to {address}: the node answers only on other connections"
+                );
+                link.abandon(&mut cx.net);
+            }
+        } else if !link.awaited.is_empty() && now > link.active_at.max(link.received_at) + SILENT {
+            link.send_probe(
+                &mut cx.net,
+                conn,
+                app.sharing.sessions,
+                app.nodes.suspect(link.node),
+            );
+        }
+    }
 }
 
 /// Opens the links that clients want, as far as their nodes and the loop have places. The others are forgotten, unless
@@ -190,6 +225,9 @@ impl LinkProtocol {
                 open_wanted(cx);
             }
             Some(())
+        } else if reply == EMPTY_FRAME {
+            // The connection works, but its requests have made no progress.
+            Some(())
         } else {
             link.active_at = now;
             self.on_frame(cx, reply)
@@ -250,6 +288,9 @@ impl Protocol<Balancer> for LinkProtocol {
     }
 
     fn data_received(&mut self, cx: &mut Cx<'_, Balancer>, data: &[u8]) {
+        let link = &mut cx.app.sharing.links[self.key];
+        link.received_at = cx.net.now();
+        link.probe = None;
         if self.on_data(cx, data).is_none() {
             cx.app.sharing.links[self.key].state = LinkState::Abandoned;
             cx.net.abort_connection();

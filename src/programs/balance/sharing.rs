@@ -28,6 +28,7 @@ use crate::reactor::id::{ConnId, ConnectorId};
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 
+use super::nodes::Suspect;
 use super::state::Profile;
 
 /// A frame is sent before the end of the turn when it has so many bytes.
@@ -120,6 +121,14 @@ pub(super) struct Awaited {
     pub(super) serial: u64,
 }
 
+/// A frame without requests, which a node answers at once. It shows whether the packets of a silent link arrive.
+#[derive(Debug)]
+pub(super) struct Probe {
+    pub(super) sent_at: Nanos,
+    /// Its node at that time.
+    pub(super) node: Suspect,
+}
+
 /// A shared connection.
 #[derive(Debug)]
 pub struct Link {
@@ -137,6 +146,10 @@ pub struct Link {
     pub(super) opened_at: Nanos,
     /// When it last had a response, or a request while none was pending.
     pub(super) active_at: Nanos,
+    /// When it last received any bytes.
+    pub(super) received_at: Nanos,
+    /// The probe that it has sent since then.
+    pub(super) probe: Option<Probe>,
     /// Its requests without a response, by their id.
     pub(super) awaited: Slab<Awaited>,
     /// The requests of this turn, and how many there are.
@@ -181,6 +194,20 @@ impl Link {
         net.write_to(conn, &self.frame);
         self.frame.clear();
         self.frame_count = 0;
+    }
+
+    /// Sends a [`Probe`].
+    pub(super) fn send_probe(
+        &mut self,
+        net: &mut Net<'_, impl App>,
+        conn: ConnId,
+        sessions: Sessions,
+        node: Suspect,
+    ) {
+        self.flush(net, sessions);
+        self.send_frame(net, conn, sessions);
+        let sent_at = net.now();
+        self.probe = Some(Probe { sent_at, node });
     }
 
     /// Sends the requests of this turn, or drops them if its connection has ended.
@@ -253,6 +280,8 @@ impl Sharing {
                     pause: 0,
                     opened_at: 0,
                     active_at: 0,
+                    received_at: 0,
+                    probe: None,
                     awaited: Slab::new(),
                     frame: Vec::new(),
                     frame_count: 0,

@@ -16,8 +16,9 @@ from support.balancer import Balancer
 from support.caps import MEBIBYTE, ulimit
 from support.cluster import Cluster, encrypt
 from support.harness import check, check_time, contains, equal, run, scenario
+from support.lossy import LossyRelay
 from support.resp import encode
-from support.server import Server, eventually, patience
+from support.server import Connection, Server, eventually, patience
 
 CAPPED = {"only_marline": True, "seconds": 300, "loopback": "the balancer has a limit of its own"}
 CHART_MEBIBYTES = 512
@@ -327,3 +328,24 @@ def slow_readers_outlast_a_rolling_restart(_server):
                 expect_values(client, values[key], 1)
         for key, client in readers.items():
             expect_values(client, values[key], loads[key][1] - 3)
+
+
+@scenario(**CAPPED, counts_writes=True)
+def clients_continue_if_the_packets_of_their_shared_connection_are_dropped(server):
+    with LossyRelay(server) as relay, Balancer([relay]) as balancer:
+        writers = [Connection(balancer.port, patience(5)) for _ in range(3)]
+        reader = Connection(balancer.port, patience(5))
+        count = 0
+        for direction in ("drops_requests", "drops_replies"):
+            start_sharing(balancer, [*writers, reader])
+            for _ in range(70):
+                count += 1
+                equal([it.call("INCR", number) for number, it in enumerate(writers)], [count] * 3)
+            start_sharing(balancer, [reader])
+            setattr(relay.shared()[-1], direction, True)
+            for number, writer in enumerate(writers):
+                writer.send(encode(["INCR", number]))
+            equal(reader.call("GET", "short"), None)
+            count += 1
+            equal([it.read_reply() for it in writers], [count] * 3)
+        equal(server.call("MGET", 0, 1, 2), [b"%d" % count] * 3)
