@@ -2,8 +2,6 @@
 
 use std::io::{self, Write};
 use std::net::{IpAddr, SocketAddr};
-use std::os::unix::process::CommandExt;
-use std::process::Command;
 
 use getopts::{Matches, Options};
 
@@ -11,8 +9,6 @@ use crate::client::identity::Expected;
 use crate::config::address::Address;
 use crate::config::proxies::TrustedProxies;
 use crate::config::{environment, generic, parse_list};
-use crate::machine::allocator::SPARING_VARIABLES;
-use crate::machine::usage::Memory;
 use crate::tls::watch::Watch;
 
 use super::files::Files;
@@ -40,7 +36,6 @@ const EXIT_USAGE: i32 = 2;
 
 /// Runs the balancer with the arguments after `marline balance`, and returns the exit code.
 pub fn run(args: &[String]) -> i32 {
-    spare_address_space();
     let grammar = grammar();
     let config = match grammar.parse(args) {
         Ok(matches) if matches.opt_present("help") => {
@@ -60,26 +55,6 @@ pub fn run(args: &[String]) -> i32 {
             EXIT_USAGE
         }
     }
-}
-
-/// Under `ulimit -v` or `-d`, replaces the process by one whose allocator unmaps the pages that it returns, as a node
-/// does. They would count otherwise.
-fn spare_address_space() {
-    let is_absent = |(name, _): &(&str, &str)| std::env::var_os(name).is_none();
-    let variables: Vec<_> = SPARING_VARIABLES.into_iter().filter(is_absent).collect();
-    if variables.is_empty() || !Memory::limits().limits_address_space() {
-        return;
-    }
-    let mut args = std::env::args_os();
-    let error = match std::env::current_exe() {
-        Ok(program) => {
-            let mut command = Command::new(program);
-            command.arg0(args.next().unwrap_or_default());
-            command.args(args).envs(variables).exec()
-        }
-        Err(error) => error,
-    };
-    log::warn!("cannot adapt the allocator to ulimit: {error}");
 }
 
 /// The options.
