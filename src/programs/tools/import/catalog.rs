@@ -1,7 +1,8 @@
 //! Imports the tables, users and shared settings of a backup or a data directory.
 //!
-//! They follow the keys: `maxmemory` could reject those, and a new password could lock the tool out. A target that is
-//! in use gets users and settings only with `--catalog`, because its clients depend on its own. Its users always stay.
+//! They follow the keys: `maxmemory` could reject those, and a new password could lock the tool out. Only tiering
+//! precedes them. A target that is in use gets users and settings only with `--catalog`, because its clients depend
+//! on its own. Its users always stay.
 
 use crate::access::user::DEFAULT;
 use crate::catalog::{Catalog, settings};
@@ -14,6 +15,7 @@ use crate::tools::transfer::conflicts;
 use crate::tools::transfer::link::{Link, info_field};
 use crate::wire::decode::Value;
 
+const TIERING_SIZE: &str = "tiering-size";
 /// Removes all permissions and passwords of a user. `reset` would also add a flag.
 const RESETS: &str = "resetpass resetkeys resetchannels nocommands clearselectors";
 
@@ -61,6 +63,23 @@ impl CatalogImport {
             }
         }
         Ok(())
+    }
+
+    /// Precedes the keys: gives the target the tiering of the source, without which they may not fit its memory.
+    pub(super) fn enable_tiering(&self, link: &mut Link<'_>) -> Result<(), Failure> {
+        let stored = &self.catalog.settings;
+        let Some(size) = stored.get(TIERING_SIZE).filter(|it| *it != "0") else {
+            return Ok(());
+        };
+        let mut words: Vec<&[u8]> =
+            vec![b"CONFIG", b"SET", TIERING_SIZE.as_bytes(), size.as_bytes()];
+        if let Some(bytes) = stored.get(settings::MAXMEMORY)
+            && !may_raise_limit(link, bytes)?
+        {
+            words.extend([settings::MAXMEMORY.as_bytes(), bytes.as_bytes()]);
+        }
+        // The target takes both or neither. `finish` sets them again, and reports an error.
+        link.call(0, &words).map(drop)
     }
 
     /// Whether there is nothing to import or to list.

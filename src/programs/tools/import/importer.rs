@@ -72,6 +72,7 @@ pub(in crate::tools) fn run(
         let checked = checked.and_then(|()| require_no_conflict(&source, &mut link, &bar));
         checked.map_err(|it| it.followed_by("Nothing was changed."))?;
     }
+    catalog.enable_tiering(&mut link)?;
     let has_keys = copy(&source, link, copying, "imported", &bar)?;
     let keeps_tables = copying.keep_existing || copying.refuses_conflicts;
     let has_catalog =

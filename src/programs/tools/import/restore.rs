@@ -84,6 +84,7 @@ impl Restore {
             writer.link.execute(0, "FLUSHALL", &[])?;
         }
         let catalog = CatalogImport::begin(&mut writer.link, &self.backup.catalog, true)?;
+        catalog.enable_tiering(&mut writer.link)?;
         if let Some(ranges) = &ranges {
             set_ranges(&mut writer.link, ranges).map_err(|failure| match self.is_forced {
                 true => failure
