@@ -90,8 +90,8 @@ pub enum Report {
 pub struct Departure {
     /// The position up to which it has searched.
     pub end: u64,
-    /// Always empty: version 29 of the protocol has the place of a set here.
-    pub unused: BTreeSet<Key>,
+    /// The keys that stay because they are large. Only a node of 0.14.0 has any, in a stored move of format 5.
+    pub pinned: BTreeSet<Key>,
     /// By session: the encoded numbers that all shards have to finish.
     pub finished: BTreeMap<u64, Key>,
     /// Number of all keys in the shard.
@@ -119,7 +119,7 @@ encoded! {
         0 => Large(bundle, bytes), 1 => Pieces(pieces), 2 => Lost, 3 => Outrun, 4 => Purge(end),
     }
 }
-encoded! { struct Departure { end, unused, finished, keys, report } if Departure::is_valid }
+encoded! { struct Departure { end, pinned, finished, keys, report } if Departure::is_valid }
 
 /// A key that may leave: the position and the name of its bundle, and the key.
 type Candidate<'k> = (u64, &'k [u8], &'k [u8]);

@@ -111,10 +111,18 @@ impl Handover {
         let departures: Vec<&Departure> = found.iter().map(|it| it.0).collect();
         let advance = Advance::of(layout, &departures, lacks_space);
         let end = advance.end;
-        let next = Arc::new(
-            (layout.with_copying(advance.copying.clone(), advance.stayed.as_ref()))
-                .after_step(end, ((first, second), engine.at_ms())),
-        );
+        let mut stepped = layout.with_copying(advance.copying.clone(), advance.stayed.as_ref());
+        for (shard, departure) in (0..).zip(&departures) {
+            let passed = departure
+                .pinned
+                .iter()
+                .filter(|it| layout.position(it) < end);
+            stepped
+                .to
+                .pinned
+                .extend(passed.map(|key| (key.clone(), shard)));
+        }
+        let next = Arc::new(stepped.after_step(end, ((first, second), engine.at_ms())));
         let mut gains = vec![0; found.len()];
         if let Some((shard, _)) = advance.records {
             gains[usize::from(shard)] = advance.bytes.cast_signed();
