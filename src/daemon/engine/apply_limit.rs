@@ -13,8 +13,9 @@
 //! 1. A shard has one spill at a time, because the ids of its value files ascend. So an entry that would load much
 //!    waits for the spill of another thread.
 //! 2. An entry whose values fit neither the memory nor the disk is not begun: the replica falls behind.
-//! 3. A sole replica never waits, and neither does one with a committed change of its members.
+//! 3. A sole replica never waits. One with a committed change of its members waits only for the spills of its shard.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::cold_reads::for_each_value;
@@ -34,13 +35,19 @@ pub struct ApplyLimit {
     pub slack_bytes: usize,
     /// Whether no entry begins, because spills are going to free memory that the node lacks.
     pub awaits_spills: bool,
+    /// Whether entries spill as much as they add, because the process lacks memory and no other spill will free any.
+    pub spills_at_once: bool,
 }
 
 /// About the memory that an entry takes by the cold values that it loads.
 fn loaded_bytes(store: &Databases, entry: &Committed) -> usize {
     let mut bytes = 0;
+    // Many changes may need the same value.
+    let mut ids = BTreeSet::new();
     for_each_value(store, &entry.changes, entry.at_ms, &mut |value| {
-        bytes += value.bytes();
+        if ids.insert(value.id()) {
+            bytes += value.bytes();
+        }
         true
     });
     bytes
@@ -67,14 +74,16 @@ impl<T: Default + 'static> Engine<T> {
         if shard.number() == META || shard.foreign_entries().next().is_none() {
             return None;
         }
+        let (number, store) = (shard.number(), shard.store());
+        if limit.spills_at_once {
+            let room = -limit.slack_bytes.cast_signed();
+            return Some(
+                GrowthLimit::new(number, store, room, limit.slack_bytes).due_at_once(store),
+            );
+        }
         let room =
             limit.dataset_bytes_max.cast_signed() - self.keyspace.dataset_bytes().cast_signed();
-        Some(GrowthLimit::new(
-            shard.number(),
-            shard.store(),
-            room,
-            limit.slack_bytes,
-        ))
+        Some(GrowthLimit::new(number, store, room, limit.slack_bytes))
     }
 
     /// Whether the next entry of a shard has to wait for a later turn.
@@ -90,8 +99,10 @@ impl<T: Default + 'static> Engine<T> {
         }
         let has_outgrown = self.keyspace.dataset_bytes() > limit.dataset_bytes_max;
         let waits = limit.awaits_spills || has_outgrown || !self.can_load(index, next, limit);
-        // A replica must not campaign with former members.
-        if !waits || shard.foreign_entries().any(|it| it.is_members) {
+        // Raft lets no replica campaign before it has applied a change of its members. So the entries up to one spill by
+        // themselves, as soon as they can.
+        let is_urgent = || shard.foreign_entries().any(|it| it.is_members);
+        if !waits || is_urgent() && !self.is_spilling(shard.number()) {
             return false;
         }
         self.spills.awaiting.insert(shard.number());
@@ -132,11 +143,21 @@ impl<T: Default + 'static> Engine<T> {
             true => None,
             false => self.snapshots.files(),
         };
+        let slack_bytes = self.spills.apply_limit.map_or(0, |it| it.slack_bytes);
+        let lacks_space = self.lacks_spill_space();
         let had_failed = growth.error.is_some();
         let tiering = &mut self.tiering;
         self.keyspace
             .apply_entry(index, &mut self.changes, &mut |store, at_ms| {
+                let is_short = !account::can_take(2 * slack_bytes);
+                if is_short {
+                    // The long values that the entry has removed would otherwise be freed at the next tick.
+                    drop(store.take_deferred_free());
+                }
+                // On a full disk, snapshots need the space that the ballast has left.
+                let may_write = is_short || !lacks_space;
                 if let Some(files) = files
+                    && may_write
                     && growth.is_due(store)
                 {
                     let tier = tiering.tier(number);

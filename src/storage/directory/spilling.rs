@@ -75,6 +75,12 @@ impl GrowthLimit {
         }
     }
 
+    /// The same limit, whose first attempt follows any growth.
+    pub fn due_at_once(mut self, store: &Databases) -> GrowthLimit {
+        self.due_bytes = bytes_of(store);
+        self
+    }
+
     /// Whether the store has outgrown its limit.
     #[inline]
     pub fn is_due(&self, store: &Databases) -> bool {

@@ -380,9 +380,8 @@ impl Recovery {
                 .map_err(|error| self.error(&format!("entry {index}: {error}")))?;
             let replayed = self.store.replay(&change, at_ms, self.on_damage);
             replayed.map_err(|damage| self.error(&format!("entry {index}: {damage}")))?;
-            if !matches!(change, Change::One(_)) {
-                drop(self.store.take_deferred_free());
-            }
+            // No limit counts the long values that it has removed.
+            drop(self.store.take_deferred_free());
             after_change(&mut self.store, at_ms);
             changes = &changes[used..];
         }

@@ -2,10 +2,12 @@
 //! Redis makes in order to read. An operation reports its own miss; a command on several keys looks at them itself.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 
 use crate::command::conditional::Condition;
 use crate::command::data::Many;
 use crate::command::op::{Action, BitFieldVerb, Effect, Event, Op, SetAnswer};
+use crate::disk::values::name::ValueId;
 use crate::store::cold::prefetch::{ColdValue, PinnedValues, READ_COPIES, unreadable_error};
 use crate::store::stored_key::StoredKey;
 use crate::store::{Entry, working};
@@ -17,7 +19,9 @@ use super::Interpreter;
 pub(super) struct Deferred {
     /// The error for the first cold value that could not be read.
     failure: RefCell<Option<String>>,
-    /// The bytes of the cold values that were read. The store retains them until the command ends.
+    /// The shards and the ids of the cold values that were read. The stores retain them until the command ends.
+    retained: RefCell<BTreeSet<(u16, ValueId)>>,
+    /// Their bytes.
     retained_bytes: Cell<usize>,
     reads: Cell<u64>,
     misses: Cell<u64>,
@@ -127,7 +131,8 @@ impl Interpreter<'_> {
         let mut pinned = PinnedValues::default();
         if let Some(value) = stored.and_then(ColdValue::of) {
             let mut failure = deferred.failure.borrow_mut();
-            if failure.is_none() {
+            let id = (self.keyspace.shard_of(key), value.id());
+            if failure.is_none() && deferred.retained.borrow_mut().insert(id) {
                 let taken = deferred.retained_bytes.get();
                 deferred.retained_bytes.set(taken + value.bytes());
                 *failure = match working::ask_further((1 + READ_COPIES) * value.bytes(), taken) {

@@ -93,6 +93,7 @@ fn apply_limit(node: &Node) -> ApplyLimit {
         dataset_bytes_max: node.engine.keyspace.dataset_bytes() + room + slack_bytes,
         slack_bytes,
         awaits_spills: is_short && expects_spills,
+        spills_at_once: account.room() < 0 && !expects_spills,
     }
 }
 

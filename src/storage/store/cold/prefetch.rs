@@ -14,6 +14,7 @@ use super::chunk::Chunk;
 use super::fetch;
 use super::stub::Stub;
 use crate::command::op::{Action, Encoding, SetAnswer};
+use crate::disk::values::name::ValueId;
 use crate::store::memory::long::Long;
 use crate::store::stored_key::StoredKey;
 use crate::store::structures::tree::Tree;
@@ -59,6 +60,11 @@ impl ColdValue {
 
     pub(in crate::store) fn stub(&self) -> Stub {
         self.stub
+    }
+
+    /// Its id, which is unique in its shard.
+    pub fn id(&self) -> ValueId {
+        self.stub.id
     }
 
     pub(super) fn is_same(&self, other: &ColdValue) -> bool {
