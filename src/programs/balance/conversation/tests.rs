@@ -236,7 +236,7 @@ fn a_message_is_published_at_most_once() {
 fn a_cache_is_invalidated_with_its_node_and_names_no_other_client() {
     let mut it = Talk::new();
     it.answer(&["HELLO 3", "CLIENT TRACKING ON OPTIN", "CLIENT CACHING YES"]);
-    let result = it.0.on_lost(Loss::Closed, &Suspect::default(), 0, true);
+    let result = it.0.on_lost(Loss::Closed, &Suspect::default(), 0);
     assert_eq!(result, Ok(INVALIDATE_ALL));
     assert_eq!(it.send(&["GET a"]), "CLIENT CACHING YES;GET a");
     let sent = it.send(&["CLIENT TRACKING ON REDIRECT 7"]);
