@@ -122,6 +122,10 @@ pub(super) fn regulate(cx: &mut Cx<'_, Balancer>, id: ConnId) {
     let is_unread = net.is_congested_of(id);
     let former = client.handover.as_ref().and_then(|it| it.former());
     let mut bytes = client.memory();
+    if is_unread {
+        // Output counts by its unsent bytes. Its first buffer also has sent ones, and its last one spare capacity.
+        bytes += READ_BYTES;
+    }
     if let Some(former) = former.and_then(|key| app.upstreams.get_mut(key)) {
         bytes += former.partial.capacity();
         set_paused(

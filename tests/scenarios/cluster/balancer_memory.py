@@ -13,7 +13,7 @@ import statistics
 import time
 
 from support.balancer import Balancer
-from support.caps import MEBIBYTE, ulimit
+from support.caps import MEBIBYTE, container, ulimit
 from support.cluster import Cluster, encrypt
 from support.harness import check, check_time, contains, equal, run, scenario
 from support.lossy import LossyRelay
@@ -25,10 +25,10 @@ CHART_MEBIBYTES = 512
 
 
 @contextlib.contextmanager
-def capped(nodes, *options, mebibytes=CHART_MEBIBYTES, tls=None):
-    """A balancer under `ulimit -d`, which must outlast the block. Prints its resident peak."""
+def capped(nodes, *options, mebibytes=CHART_MEBIBYTES, tls=None, prefix=None):
+    """A balancer under `ulimit -d` or after `prefix`, which must outlast the block. Prints its resident peak."""
     balancer = Balancer(nodes, options, tls=tls)
-    balancer.command[:0] = ulimit("data", mebibytes)
+    balancer.command[:0] = prefix or ulimit("data", mebibytes)
     with balancer:
         try:
             yield balancer
@@ -58,8 +58,12 @@ def stored(node, size):
     return value
 
 
+def metric(balancer, name):
+    return int(re.search(rf"^marline_balancer_{name} (\d+)", balancer.get("/metrics")[1], re.MULTILINE)[1])
+
+
 def direct_requests(balancer):
-    return int(re.search(r"direct_requests_total (\d+)", balancer.get("/metrics")[1])[1])
+    return metric(balancer, "direct_requests_total")
 
 
 def start_sharing(balancer, clients):
@@ -173,6 +177,64 @@ def long_writes_wait_for_each_other(server):
 
         with capped([server], *options) as balancer, connected(balancer, count) as clients:
             equal(sorted(each(write, clients)), [("OK", number + 1) for number in range(count)])
+
+
+@scenario(**CAPPED)
+def long_writes_and_replies_fit_into_a_container(server):
+    """There the allocator has an arena for each loop, and keeps its address space."""
+    value = random.randbytes(40 * MEBIBYTE)
+
+    def write_and_read(client):
+        return client.call("SET", "long", value), client.call("GET", "long") == value
+
+    with (
+        container(CHART_MEBIBYTES) as prefix,
+        capped([server], "--loops", 4, prefix=prefix) as balancer,
+        connected(balancer, 16) as clients,
+    ):
+        equal(each(write_and_read, clients), [("OK", True)] * 16)
+
+
+@scenario(**CAPPED, counts_writes=True)
+def writes_that_wait_for_room_run_once_and_in_order_if_the_leader_is_killed(_server):
+    count, filler = 400, bytes(100_000)
+
+    def write(numbered):
+        number, client = numbered
+        request = encode(["INCR", number]) + encode(["SET", "long", filler])
+        for _ in range(count):
+            client.send(request)
+        return [client.read_reply() for _ in range(2 * count)][::2]
+
+    with (
+        concurrent.futures.ThreadPoolExecutor() as pool,
+        Cluster() as cluster,
+        capped(cluster.nodes, mebibytes=64) as balancer,
+        connected(balancer, 9) as (watcher, *clients),
+    ):
+        results = pool.submit(each, write, list(enumerate(clients)))
+        eventually(lambda: int(watcher.call("GET", 0) or 0) > 20, "nothing is written", 60)
+        cluster.busiest_leader().kill()
+        equal(results.result(), [list(range(1, count + 1))] * 8)
+
+
+@scenario(**CAPPED)
+def as_a_last_resort_some_of_very_many_clients_that_do_not_read_are_disconnected(server):
+    value = stored(server, 8 * MEBIBYTE)
+    with capped([server], mebibytes=128) as balancer, connected(balancer, 800) as clients:
+        for client in clients:
+            client.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 16)
+            client.send(encode(["GET", "long"]))
+
+        def has_settled():
+            """While the buffers of the kernel fill, a client that reads looks like the others."""
+            before = metric(balancer, "clients")
+            time.sleep(3)
+            return metric(balancer, "clients") == before < len(clients)
+
+        eventually(has_settled, "all clients are kept, or the disconnects do not end", 60)
+        with balancer.connect() as other:
+            check(other.call("GET", "long") == value, "the value differs")
 
 
 @scenario(**CAPPED)
