@@ -15,6 +15,7 @@ import time
 from support.balancer import Balancer
 from support.caps import MEBIBYTE, container, ulimit
 from support.cluster import Cluster, encrypt
+from support.deployment import Deployment
 from support.harness import check, check_time, contains, equal, run, scenario
 from support.lossy import LossyRelay
 from support.resp import encode
@@ -411,3 +412,20 @@ def clients_continue_if_the_packets_of_their_shared_connection_are_dropped(serve
             count += 1
             equal([it.read_reply() for it in writers], [count] * 3)
         equal(server.call("MGET", 0, 1, 2), [b"%d" % count] * 3)
+
+
+@scenario(**CAPPED, alone=True)
+def a_shared_connection_stays_open_during_a_slow_commit(_server):
+    with (
+        Deployment(True, ["--slow-disk-time", 0]) as nodes,
+        Balancer(nodes.nodes) as balancer,
+        balancer.connect() as client,
+    ):
+        start_sharing(balancer, [client])
+        equal([client.call("INCR", "n") for _ in range(70)][-1], 70)
+        before = direct_requests(balancer)
+        client.call("PING")
+        nodes.delay_syncs(3000)
+        equal(client.call("INCR", "n"), 71)
+        nodes.delay_syncs(0)
+        equal((direct_requests(balancer) - before, metric(balancer, "repeated_requests_total")), (1, 0))
