@@ -266,7 +266,7 @@ impl Conversation {
     /// The bytes of the answered ones, such as the commands of an open transaction.
     #[inline]
     pub fn prepared_bytes(&self) -> usize {
-        self.prepared_bytes + self.prepared.capacity() * size_of::<(Request, Vec<u8>)>()
+        self.prepared_bytes + self.prepared.len() * size_of::<Request>()
     }
 
     /// The bytes of the errors that the client will get for its [refused](Self::refused) requests.
@@ -280,7 +280,8 @@ impl Conversation {
     pub fn request_memory(&self) -> usize {
         self.text.capacity()
             + self.requests.capacity() * size_of::<Request>()
-            + self.prepared_bytes()
+            + self.prepared.capacity() * size_of::<(Request, Vec<u8>)>()
+            + self.prepared_bytes
     }
 
     /// All its memory that depends on what the client has sent, in bytes.
