@@ -145,7 +145,8 @@ impl Node {
     /// A writer for replies within `client-output-limit`, of which the process has memory for so many `copies`.
     #[inline]
     pub fn reply<'o>(&self, out: &'o mut Vec<u8>, format: ReplyFormat, copies: usize) -> Reply<'o> {
-        let copied_max = (self.memory.account.spare_bytes() / copies).max(REPLY_BYTES_MIN);
+        // The buffer doubles when it grows, so the first copy may take twice its length.
+        let copied_max = (self.memory.account.spare_bytes() / (copies + 1)).max(REPLY_BYTES_MIN);
         Reply::new(out, format)
             .with_bytes_max(self.config.options.output_bytes_max)
             .with_copied_max(copied_max)
