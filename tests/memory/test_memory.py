@@ -14,7 +14,7 @@ from support.harness import check, equal
 from support.server import Server
 
 # (seed, case): short trials, one in each place, and one of them with the tools.
-SAMPLE = [(4391, "hget"), (125, "append+set"), (746, "setbit"), (2407, "mget")]
+SAMPLE = [(4391, "hget"), (125, "append+set"), (746, "setbit"), (2407, "mget"), (118, "setbit")]
 
 
 @pytest.fixture(scope="module")

@@ -99,8 +99,8 @@ impl<T: Default + 'static> Engine<T> {
         }
         let has_outgrown = self.keyspace.dataset_bytes() > limit.dataset_bytes_max;
         let waits = limit.awaits_spills || has_outgrown || !self.can_load(index, next, limit);
-        // Raft lets no replica campaign before it has applied a change of its members. So the entries up to one spill by
-        // themselves, as soon as they can.
+        // Raft lets no replica campaign before it has applied a change of its members. So the entries before
+        // that change do not wait, as soon as they can spill by themselves.
         let is_urgent = || shard.foreign_entries().any(|it| it.is_members);
         if !waits || is_urgent() && !self.is_spilling(shard.number()) {
             return false;
