@@ -91,7 +91,7 @@ pub fn start(cx: &mut Cx<'_, Node>, stored: Option<Map>) {
     cx.app.engine.batches.split();
     match map {
         Some(map) if bootstrap::is_incomplete(&cx.app.engine, &map) => {
-            bootstrap::create_replicas(cx, map)
+            bootstrap::create_replicas(cx, map);
         }
         Some(map) => apply_map::apply(cx, map),
         None => bootstrap::start(cx),

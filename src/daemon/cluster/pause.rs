@@ -20,7 +20,7 @@ use crate::node::peers::frames::{self, Head};
 use crate::node::peers::gathering::Purpose;
 use crate::node::peers::messages::{Message, PAUSE};
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
-use crate::node::peers::{Cluster, merge};
+use crate::node::peers::{Cluster, Peers, merge};
 use crate::node::{Node, Waiting};
 use crate::reactor::timer::Nanos;
 use crate::wire::reply::{ReplyFormat, encoded};
@@ -110,11 +110,7 @@ pub fn announce(waiting: &Waiting, cluster: &mut Cluster, now: Nanos) {
         return;
     }
     let request = frames::command(&[PAUSE, &waiting.pause_state(now)]);
-    for (_, link) in cluster
-        .peers_mut()
-        .into_iter()
-        .flat_map(|peers| peers.other_links())
-    {
+    for (_, link) in cluster.peers_mut().into_iter().flat_map(Peers::other_links) {
         if std::mem::replace(&mut link.announced.pause, stamps) != stamps {
             frames::put_request(&mut link.requests, Head::of_node(0), request.args());
         }

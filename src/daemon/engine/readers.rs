@@ -286,7 +286,7 @@ impl<T: Default + 'static> Engine<T> {
         let mut converter = reader.converter.take();
         let work = move || (complete(slice, &mut converter, is_gathered), converter);
         let done = move |engine: &mut Self, (expanded, converter)| {
-            engine.on_slice(id, shard, expanded, converter)
+            engine.on_slice(id, shard, expanded, converter);
         };
         match is_slow {
             true => self.defer(Thread::Pool, work, done),

@@ -190,7 +190,7 @@ fn process(cx: &mut Cx<'_, Node>, event: Event<Held>) {
             }
         }
         Event::Applied(entry) => {
-            tail::report(&cx.app.clients, &mut cx.app.listeners, &mut cx.net, &entry)
+            tail::report(&cx.app.clients, &mut cx.app.listeners, &mut cx.net, &entry);
         }
         Event::LayoutChanged => moves::on_layout(cx),
         Event::MapChanged => apply_map::on_meta_changed(cx),

@@ -393,7 +393,7 @@ impl LinkProtocol {
                 link.events.push_back(LinkEvent::Responses(frame));
             }
             (Value::Int(id), _) if is_ready => {
-                long_script::kill(&mut cx.app.waiting, id.cast_unsigned())
+                long_script::kill(&mut cx.app.waiting, id.cast_unsigned());
             }
             (Value::Array(grant), Some(link))
                 if is_ready && let [Value::Int(round)] = grant[..] =>

@@ -1,8 +1,8 @@
 //! Runs the rounds of the [barrier](crate::node::pubsub::barrier) for the replies to clients with caches.
 
 use crate::node::clients::answer;
-use crate::node::peers::Cluster;
 use crate::node::peers::frames::{self, Head};
+use crate::node::peers::{Cluster, Peers};
 use crate::node::pubsub::invalidation;
 use crate::node::{Listeners, Node};
 use crate::reactor::app::Cx;
@@ -37,10 +37,7 @@ pub fn advance(cx: &mut Cx<'_, Node>) {
 }
 
 fn begin(listeners: &mut Listeners, cluster: &mut Cluster, now: Nanos) {
-    let links = cluster
-        .peers_mut()
-        .into_iter()
-        .flat_map(|peers| peers.other_links());
+    let links = cluster.peers_mut().into_iter().flat_map(Peers::other_links);
     let others: Vec<NodeId> = links.map(|(other, _)| other).collect();
     let request = frames::command(&[REQUEST]);
     listeners.barrier.begin(now, &others, |other| {

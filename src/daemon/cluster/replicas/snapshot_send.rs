@@ -239,10 +239,10 @@ fn end_if_over(cx: &mut Cx<'_, Node>) {
     let is_reachable = peers.is_some_and(|peers| peers.is_reachable(ReplicaId(to).node()));
     match follower {
         Some(follower) if follower.matched >= index => {
-            drop(end(&mut cx.app.engine, &mut cx.app.cluster, "installed"))
+            drop(end(&mut cx.app.engine, &mut cx.app.cluster, "installed"));
         }
         Some(_) if !shard.continues(index) => {
-            abandon(&mut cx.app.engine, &mut cx.app.cluster, "outdated")
+            abandon(&mut cx.app.engine, &mut cx.app.cluster, "outdated");
         }
         Some(_) if is_reachable && !is_silent && outgoing.stage == Stage::Staged => {
             let (shard, keyspace) = (outgoing.shard, &mut cx.app.engine.keyspace);

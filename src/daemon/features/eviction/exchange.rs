@@ -96,7 +96,7 @@ pub fn receive(ctx: &mut Context<'_, '_, '_>, bytes: &[u8]) {
         Message::Query(shard, query) => usage::on_query(node, from, shard, query),
         Message::Page(shard, page) => usage::on_page(node, from, shard, &page),
         Message::Moved(shard, usages) => {
-            usage::on_moved(&node.cluster, &mut node.evictions, shard, usages)
+            usage::on_moved(&node.cluster, &mut node.evictions, shard, usages);
         }
     }
 }

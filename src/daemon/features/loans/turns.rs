@@ -116,7 +116,7 @@ fn deliver(node: &mut Node, now: Nanos, lender: u16, message: Message) {
             .for_each(|lock| borrower.on_held(lender, lock)),
         Message::Returned(lock) => borrower.on_returned(lender, lock),
         Message::Ready(waiter) => {
-            waiters::on_ready(&mut node.waiting, &mut node.cluster, now, &waiter)
+            waiters::on_ready(&mut node.waiting, &mut node.cluster, now, &waiter);
         }
     }
 }

@@ -362,7 +362,7 @@ pub fn continue_delayed(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId, 
             invalidation::send_to(node, net, conn);
         }
         Delayed::Answered(count) => {
-            on_answered(&mut node.clients, &mut node.metrics, net, conn, count)
+            on_answered(&mut node.clients, &mut node.metrics, net, conn, count);
         }
     }
 }

@@ -74,7 +74,7 @@ use unlogged::Unlogged;
 use waits::Waits;
 
 /// Version of the protocol between nodes. A node uses its additions only if
-/// [all members](crate::node::Node::is_cluster_upgraded) have it, or [the receiver](Link::is_upgraded) does.
+/// [all members](Cluster::is_cluster_upgraded) have it, or [the receiver](Link::is_upgraded) does.
 pub const VERSION: u32 = 30;
 /// The version of the last release, which is the earliest one that this node works with.
 pub const OLDEST_VERSION: u32 = 29;

@@ -165,7 +165,7 @@ pub fn id(it: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) {
         Some(id) if wants_details => reply.verbatim(&founding::details(it.node).text(id)),
         Some(id) => reply.bulk(id.to_string().as_bytes()),
         None if repair::pending(&it.node.cluster).is_some() => {
-            reply.error(&repair::waiting_text(&it.node.lifecycle))
+            reply.error(&repair::waiting_text(&it.node.lifecycle));
         }
         None if it.node.engine.is_loading() => {
             reply.error("LOADING Marline is loading the dataset in memory");
