@@ -422,9 +422,9 @@ impl World {
         let process = self.machine(node).process.as_mut().unwrap();
         let nanos = time.as_nanos() as Nanos;
         process.with(|cx| {
-            cx.app;
+            cx.app
                 .waiting
-                .pause_clients(&mut cx.net, nanos, includes_reads)
+                .pause_clients(&mut cx.net, nanos, includes_reads);
         });
     }
 
