@@ -67,9 +67,12 @@ impl<T: Default + 'static> Engine<T> {
     }
 
     /// The limit of a shard for the entries that are applied now. `None`: they are its own, or nothing is spilled.
-    #[inline]
+    #[inline(always)]
     pub(super) fn growth_limit(&self, index: usize) -> Option<GrowthLimit> {
-        let limit = self.spills.apply_limit?;
+        self.growth_within(self.spills.apply_limit?, index)
+    }
+
+    fn growth_within(&self, limit: ApplyLimit, index: usize) -> Option<GrowthLimit> {
         let shard = &self.keyspace.shards()[index];
         if shard.number() == META || shard.foreign_entries().next().is_none() {
             return None;

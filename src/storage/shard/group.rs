@@ -172,6 +172,7 @@ impl Group {
         self.raft.store().members()
     }
 
+    #[inline]
     pub(super) fn is_alone(&self) -> bool {
         self.members().is_alone(self.replica)
     }
@@ -182,6 +183,7 @@ impl Group {
     }
 
     /// Whether it is the only member and has led since its start, which has applied its whole log.
+    #[inline]
     pub(super) fn has_started_alone(&self) -> bool {
         self.is_alone() && self.sole_term == Some(self.raft.raft.term)
     }
@@ -204,6 +206,7 @@ impl Group {
         }
     }
 
+    #[inline]
     pub(super) fn last_index(&self) -> u64 {
         self.raft.raft.raft_log.last_index()
     }
@@ -407,6 +410,7 @@ impl Group {
     }
 
     /// Whether [`process_ready`](Self::process_ready) has something to do.
+    #[inline]
     pub(super) fn has_ready(&self) -> bool {
         self.raft.has_ready()
     }

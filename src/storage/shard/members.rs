@@ -87,6 +87,7 @@ impl Members {
     }
 
     /// Whether `replica` is the only member.
+    #[inline]
     pub fn is_alone(&self, replica: u64) -> bool {
         self.voters == [replica] && self.is_one()
     }

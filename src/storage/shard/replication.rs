@@ -61,6 +61,7 @@ impl Shard {
     }
 
     /// Whether this replica is the only member of its group.
+    #[inline]
     pub fn is_alone(&self) -> bool {
         self.group.is_alone()
     }

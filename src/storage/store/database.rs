@@ -158,6 +158,7 @@ impl Store {
     /// Declares that no write with an earlier time than `at_ms` can follow; initially, that none can at any time. A
     /// read treats a key that expired later as absent but does not remove it: a write that is still to come may be
     /// stamped earlier, and has to find the key. Other databases call this a closed timestamp.
+    #[inline]
     pub fn set_settled(&mut self, at_ms: u64) {
         self.settled_ms = at_ms;
     }

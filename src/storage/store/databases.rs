@@ -241,6 +241,7 @@ impl Databases {
     }
 
     /// See [`Store::set_settled`].
+    #[inline]
     pub fn set_settled(&mut self, at_ms: u64) {
         self.settled_ms = at_ms;
         let stores = self.stores.iter_mut();

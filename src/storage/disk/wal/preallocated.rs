@@ -31,6 +31,7 @@ pub struct PreallocationPlan {
 
 impl PreallocationPlan {
     /// Length of the segment.
+    #[inline]
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -95,16 +96,19 @@ impl Pool {
     }
 
     /// Returns true if a segment of the usual length is ready.
+    #[inline]
     pub(super) fn is_ready(&self) -> bool {
         self.ready.iter().any(|file| file.bytes == self.bytes)
     }
 
     /// Length of the longest segment that is ready; 0: there is none.
+    #[inline]
     pub(super) fn longest(&self) -> u64 {
         self.ready.iter().map(|file| file.bytes).max().unwrap_or(0)
     }
 
     /// The bytes of all segments that are ready.
+    #[inline]
     pub(super) fn bytes(&self) -> u64 {
         self.ready.iter().map(|file| file.bytes).sum()
     }

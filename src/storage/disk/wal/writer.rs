@@ -300,12 +300,14 @@ impl Wal {
     }
 
     /// Largest payload that the next append can take without starting a segment.
+    #[inline]
     pub fn room_in_segment(&self) -> u64 {
         let current = self.current.as_ref();
         self.payload_in(current.map_or(0, |current| current.bytes - self.end))
     }
 
     /// Largest payload of a record of this length.
+    #[inline]
     fn payload_in(&self, bytes: u64) -> u64 {
         let tag = if self.key.is_some() { TAG_BYTES } else { 0 };
         bytes
@@ -381,6 +383,7 @@ impl Wal {
         self.segments.last().map_or(0, |segment| segment.number)
     }
 
+    #[inline]
     fn check_usable(&self) -> io::Result<()> {
         check_usable(&self.is_broken)
     }

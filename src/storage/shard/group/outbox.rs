@@ -42,6 +42,7 @@ impl Group {
     }
 
     /// Whether this replica leads others, and has not sent them the commit of the entry `index`.
+    #[inline]
     pub(in crate::shard) fn is_unannounced(&self, index: u64) -> bool {
         self.announced < index && self.is_leader() && !self.is_alone()
     }
