@@ -117,6 +117,8 @@ def lettuce_gets_the_events_of_a_failover_for_its_pattern(_server):
             events.update([lettuce.read_reply()[2:]])
         check(f" {old.port}".encode() in events[b"+sdown"], events)
         old.start()
+        # Otherwise the next stop is no event.
+        eventually(lambda: "is reachable again" in survivor.log_text(), "the survivor does not reach the node")
         # The pattern also matches the messages of applications, which the crash may have lost.
         lettuce.read_to_end()
         lettuce = survivor.connect()
