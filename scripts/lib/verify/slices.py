@@ -150,7 +150,7 @@ SLICES = [
     *folder(
         "applications", 1, 1, "engine", f"{COMMANDS} src/programs/tools/cli/ README.md docs/netcat.md scripts/lib/"
     ),
-    *folder("cluster", 3, 29, "engine deployment s3", f"{FAILOVERS} src/base/ src/process/ src/programs/tools/ docs/"),
+    *folder("cluster", 3, 28, "engine deployment s3", f"{FAILOVERS} src/base/ src/process/ src/programs/tools/ docs/"),
     *folder("commands", 1, 5, "old-redis", COMMANDS),
     *folder(
         "documents",
