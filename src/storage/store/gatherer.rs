@@ -4,8 +4,12 @@ use std::collections::BTreeMap;
 
 use super::Entry;
 use super::serialized::value_of;
-use crate::command::op::Encoding;
+use super::structures::records::Records;
+use crate::command::op::{Encoding, ValueType};
 use crate::wire::rdb::Key;
+
+/// Bytes in a [`Piece`] of a string.
+const STRING_PIECE_BYTES: usize = 4 << 10;
 
 /// A complete entry as a key of a dump, with its expired fields.
 pub fn key_of(db: u8, key: &[u8], entry: Entry<'_>) -> Key {
@@ -16,6 +20,32 @@ pub fn key_of(db: u8, key: &[u8], entry: Entry<'_>) -> Key {
         expires_ms: expires_ms.map(|at| i64::try_from(at).unwrap_or(i64::MAX)),
         value: value_of(entry, 0, 0),
     }
+}
+
+/// Some bytes of a flat value.
+pub enum Piece<'v> {
+    /// Elements of a collection, or bytes of a string. Consecutive ones form a flat value with the same encoding.
+    Elements(&'v [u8]),
+    /// A record of a stream that is no entry. All of these form a flat stream without entries.
+    State(&'v [u8]),
+}
+
+/// Divides a string or a flat collection into short pieces.
+pub fn pieces(encoding: Encoding, mut flat: &[u8]) -> impl Iterator<Item = Piece<'_>> {
+    std::iter::from_fn(move || {
+        if encoding.value_type() == ValueType::String {
+            let bytes = flat.split_off(..flat.len().min(STRING_PIECE_BYTES))?;
+            return (!bytes.is_empty()).then_some(Piece::Elements(bytes));
+        }
+        let mut rest = Records(flat);
+        let record = rest.next()?;
+        let bytes = flat.split_off(..flat.len() - rest.0.len())?;
+        let is_state = encoding == Encoding::Stream && !record.starts_with(&[0]);
+        Some(match is_state {
+            true => Piece::State(bytes),
+            false => Piece::Elements(bytes),
+        })
+    })
 }
 
 /// Receives a whole entry with its database and its key.
@@ -80,6 +110,13 @@ impl Gatherer {
             on_whole(db, key, entry);
         }
         Ok(())
+    }
+
+    /// Takes the elements so far of the last large collection of a database, if they have more than so many bytes. Its
+    /// entry will have only the later ones.
+    pub fn take_if_longer(&mut self, db: u8, bytes: usize) -> Option<Vec<u8>> {
+        let value = &mut self.last.get_mut(&db)?.value;
+        (value.len() > bytes).then(|| std::mem::take(value))
     }
 
     /// Passes on the last entries.
