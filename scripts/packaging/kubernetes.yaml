@@ -88,6 +88,8 @@ spec:
             - {name: MARLINE_HTTP_HOSTS, value: "marline,marline.$(NAMESPACE),marline.$(NAMESPACE).svc"}
             # Three quarters of the limit below.
             - {name: MARLINE_MAXMEMORY, value: 768mb}
+            # marline import and marline export keep long values there.
+            - {name: TMPDIR, value: /data}
           resources:
             requests: {cpu: 500m, memory: 1Gi}
             limits: {memory: 1Gi}

@@ -27,6 +27,7 @@ pub mod error;
 pub mod file;
 pub mod index;
 mod input;
+pub mod long;
 mod module;
 mod output;
 mod packed;
@@ -99,10 +100,7 @@ impl Key {
     /// Lets the key and its fields expire earlier by this time.
     pub fn expire_earlier(&mut self, ms: u64) {
         self.expires_ms = self.expires_ms.map(|at| at.saturating_sub_unsigned(ms));
-        if let Value::ExpiringHash(_, times) = &mut self.value {
-            let times = times.iter_mut().flatten();
-            times.for_each(|at| *at = at.saturating_sub(ms));
-        }
+        self.value.expire_earlier(ms);
     }
 }
 

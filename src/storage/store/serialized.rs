@@ -275,7 +275,7 @@ fn collection_of(value: &Value, capacity: usize, at_ms: u64, ahead_ms: u64) -> C
             }
             hash
         }
-        Value::String(_) | Value::Module(_) | Value::Other(_) => {
+        Value::String(_) | Value::Module(_) | Value::Long(_) | Value::Other(_) => {
             unreachable!("it is no collection")
         }
     }

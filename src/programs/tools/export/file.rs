@@ -49,7 +49,7 @@ const FILTERS: &str =
 
 /// The note about a value that not all servers load in this format.
 fn version_note(value: &Value, dialect: Dialect) -> Option<&'static str> {
-    match (value, dialect) {
+    match (value.outline(), dialect) {
         (Value::ExpiringHash(..), Dialect::Redis | Dialect::Redis7) => Some(FIELD_EXPIRY),
         (Value::Stream(stream), Dialect::Redis) if stream.needs_redis_8_8() => Some(NEW_STREAMS),
         (Value::Module(it), _) if it.name == json::TYPE.name => Some(DOCUMENTS),
@@ -62,7 +62,7 @@ fn version_note(value: &Value, dialect: Dialect) -> Option<&'static str> {
 
 /// What a server that loads this format does not get of a value.
 fn lost_state(key: &[u8], value: &Value, dialect: Dialect) -> Option<String> {
-    match value {
+    match value.outline() {
         Value::Stream(stream) if is_reduced(stream, dialect) => Some(REDUCED_STREAMS.to_owned()),
         _ if value.has_foreign_suggestions() => Some(foreign_suggestions(key)),
         _ => None,
@@ -102,6 +102,15 @@ pub(super) fn run(
     let mut tally = Tally::default();
     let (now_ms, mut notes, mut indexes) = (unix_ms(), BTreeSet::new(), Vec::new());
     let mut lost = BTreeSet::new();
+    let write_if_due = |encoder: &mut Encoder| -> Result<(), Failure> {
+        if encoder.pending_bytes() >= WRITE_BYTES {
+            output.write(&encoder.take())?;
+        }
+        match interrupt.load(Ordering::Relaxed) {
+            true => Err(ConnectionError::Interrupted.into()),
+            false => Ok(()),
+        }
+    };
     source.read(&bar, &mut |event| {
         match event {
             Event::Key(key) if key.expires_ms.is_some_and(|at| at <= now_ms) => tally.expired += 1,
@@ -116,7 +125,15 @@ pub(super) fn run(
                         Dialect::Redis => SHORT_LENGTHS,
                         _ => PADDED_LENGTHS,
                     }));
-                    encoder.key(&key);
+                    if let Value::Long(long) = value {
+                        let mut open = encoder.begin_long(&key, long);
+                        for part in long.parts() {
+                            encoder.part(&mut open, part.map_err(Failure::error)?);
+                            write_if_due(&mut encoder)?;
+                        }
+                    } else {
+                        encoder.key(&key);
+                    }
                     tally.written += 1;
                 }
             },
@@ -126,13 +143,7 @@ pub(super) fn run(
             Event::Library(code) => encoder.library(&code),
             Event::Skipped(what) => tally.skip(what.into_owned()),
         }
-        if encoder.pending_bytes() >= WRITE_BYTES {
-            output.write(&encoder.take())?;
-        }
-        match interrupt.load(Ordering::Relaxed) {
-            true => Err(ConnectionError::Interrupted.into()),
-            false => Ok(()),
-        }
+        write_if_due(&mut encoder)
     })?;
     output.write(&encoder.finish())?;
     write_indexes(path, &indexes)?;

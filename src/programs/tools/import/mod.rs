@@ -1,6 +1,6 @@
 //! `marline import`: writes keys into a node or cluster.
 //!
-//! - `importer`: imports a `source`: a Redis dump, a backup, or a data directory.
+//! - `importer`: imports a `source`: a Redis dump, a backup, or a data directory. Its long values are in a `spool`.
 //! - `catalog`: imports its tables, users and settings.
 //! - `restore`: restores a backup with its layout into an empty cluster.
 //! - `migrate`: imports from a running server of Redis or Valkey through `replication`, or from the `masters` of a
@@ -32,4 +32,5 @@ mod replication;
 pub(super) mod restore;
 mod rewrite;
 pub(super) mod source;
+mod spool;
 mod valkey_search;

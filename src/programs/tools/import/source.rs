@@ -3,7 +3,10 @@
 //! A source is verified completely before its first key is returned. Files are then read a second time; a directory is
 //! loaded once, like at the start of a node, and needs as much memory. One that `marline restore` has created, and
 //! no node has used, has only snapshots: they are read like files.
+//!
+//! A long value of a backup or a directory is passed on as a `Value::Long`, whose elements are in a [`Spool`].
 
+use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
 
+use super::spool::{LONG_BYTES, Spool, has_parts};
 use crate::catalog::Catalog;
 use crate::command::modules::ModuleType;
 use crate::config::DATABASES;
@@ -23,6 +27,7 @@ use crate::disk::real::Lock;
 use crate::disk::{Damage, Disk, FileInfo};
 use crate::shard::recovery::Recovery;
 use crate::shard::state::NO_REPLICA;
+use crate::store::Entry;
 use crate::store::gatherer::{Gatherer, key_of};
 use crate::tools::compression::{Compression, MAGIC_BYTES};
 use crate::tools::failure::Failure;
@@ -33,7 +38,7 @@ use crate::tools::streams::{Input, is_standard};
 use crate::tools::{Tool, unix_time};
 use crate::wire::rdb::error::RdbError;
 use crate::wire::rdb::index::Index;
-use crate::wire::rdb::{Event, Rdb};
+use crate::wire::rdb::{Event, Key, Rdb};
 
 const DRAW_INTERVAL: Duration = Duration::from_millis(100);
 /// The first bytes of every file that Marline writes.
@@ -292,24 +297,85 @@ fn read_dump(input: &Input, bar: &ProgressBar, handle: Handler<'_>) -> Result<()
     Ok(())
 }
 
+/// The key of a complete entry whose value has about so many bytes.
+fn whole_key(db: u8, name: &[u8], entry: Entry<'_>, bytes: usize) -> Result<Key, Failure> {
+    match bytes > LONG_BYTES && has_parts(entry.encoding) {
+        true => Spool::new(entry.encoding)?.finish(db, name, entry),
+        false => Ok(key_of(db, name, entry)),
+    }
+}
+
 /// Passes the entries that `read` finds to `handle`, as whole keys. Returns the result of `read`.
 fn gather<T>(handle: Handler<'_>, read: impl FnOnce(OnKey<'_>) -> T) -> Result<T, Failure> {
-    let (mut result, mut gatherer) = (Ok(()), Gatherer::default());
-    let read = read(&mut |db, key, entry| {
-        let added = gatherer.add((db, key), entry, &mut |db, key, entry| {
-            result = handle(Event::Key(key_of(db, key, entry)));
+    let mut gatherer = Gatherer::default();
+    let mut keys = GatheredKeys {
+        handle,
+        spools: BTreeMap::new(),
+        result: Ok(()),
+    };
+    let read = read(&mut |db, name, entry| {
+        let added = gatherer.add((db, name), entry, &mut |db, name, entry| {
+            keys.pass(db, name, entry);
         });
         if let Err(reason) = added {
-            result = Err(Failure::error(reason.to_owned()));
+            keys.result = Err(Failure::error(reason));
         }
-        result.is_ok()
-    });
-    gatherer.finish(&mut |db, key, entry| {
-        if result.is_ok() {
-            result = handle(Event::Key(key_of(db, key, entry)));
+        if keys.result.is_ok() {
+            keys.result = keys.spool_if_long(&mut gatherer, db, entry);
         }
+        keys.result.is_ok()
     });
-    result.map(|()| read)
+    gatherer.finish(&mut |db, name, entry| keys.pass(db, name, entry));
+    keys.result.map(|()| read)
+}
+
+/// Receives the entries of a [`Gatherer`].
+struct GatheredKeys<'h> {
+    handle: Handler<'h>,
+    /// By database: the first elements of the collection that is being gathered, if it is long.
+    spools: BTreeMap<u8, Spool>,
+    /// After a failure, no further key is passed on.
+    result: Result<(), Failure>,
+}
+
+impl GatheredKeys<'_> {
+    /// Moves the elements of a long collection out of the gatherer, which has just added `entry`.
+    fn spool_if_long(
+        &mut self,
+        gatherer: &mut Gatherer,
+        db: u8,
+        entry: Entry<'_>,
+    ) -> Result<(), Failure> {
+        let is_divisible_collection = entry.encoding.is_tree() && has_parts(entry.encoding);
+        let is_spooled = self.spools.contains_key(&db);
+        let gathered_max = if is_spooled { 0 } else { LONG_BYTES };
+        if is_divisible_collection && let Some(elements) = gatherer.take_if_longer(db, gathered_max)
+        {
+            let mut spool = match self.spools.remove(&db) {
+                Some(spool) => spool,
+                None => Spool::new(entry.encoding)?,
+            };
+            spool.add(&elements)?;
+            self.spools.insert(db, spool);
+        }
+        Ok(())
+    }
+
+    /// Passes on the key of an entry that is complete, or has the last elements of a spool.
+    fn pass(&mut self, db: u8, name: &[u8], entry: Entry<'_>) {
+        if self.result.is_err() {
+            return;
+        }
+        // Only large collections are gathered. Other keys arrive between their parts.
+        let key = if entry.encoding.is_tree()
+            && let Some(spool) = self.spools.remove(&db)
+        {
+            spool.finish(db, name, entry)
+        } else {
+            whole_key(db, name, entry, entry.value.len())
+        };
+        self.result = key.and_then(|key| (self.handle)(Event::Key(key)));
+    }
 }
 
 impl Restored {
@@ -454,7 +520,9 @@ fn read_shards(shards: &[Recovery], bar: &ProgressBar, handle: Handler<'_>) -> R
     for shard in shards {
         shard.store().for_each(0, &mut |db, key, stored| {
             if result.is_ok() {
-                result = handle(Event::Key(key_of(db, key, stored.read())));
+                let bytes = stored.image_bytes().max(stored.cold_bytes());
+                let key = whole_key(db, key, stored.read(), bytes);
+                result = key.and_then(|key| handle(Event::Key(key)));
                 bar.inc(1);
             }
         });

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 
 use super::link::Link;
-use super::reader::{self, Name, Stored};
+use super::reader::{self, Name, Origin, Stored};
 use super::verify::{EXPIRY_MARGIN_MS, difference};
 use crate::tools::failure::Failure;
 use crate::tools::unix_ms;
@@ -35,7 +35,8 @@ pub(in crate::tools) fn check_keys(
     let names = Vec::from_iter(keys.iter().map(|(name, _)| name.clone()));
     let server = target.target().to_string();
     let mut exists = Vec::new();
-    reader::read(target, &names, &mut |_, values| {
+    let expected = keys.iter().map(|(_, stored)| Some(stored));
+    let mut compare = |_: &[Name], values: Vec<Option<Stored>>| {
         for found in values {
             let ((db, key), expected) = &keys[exists.len()];
             exists.push(found.is_some());
@@ -47,7 +48,8 @@ pub(in crate::tools) fn check_keys(
             }
         }
         Ok(())
-    })?;
+    };
+    reader::read_to_compare(Origin::Payloads, target, &names, expected, &mut compare)?;
     Ok(exists)
 }
 

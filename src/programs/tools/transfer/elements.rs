@@ -22,7 +22,7 @@ fn command_for(value: &Value) -> Option<(&'static str, &'static [&'static str])>
         Value::SortedSet(..) => ("ZRANGE", &["0", "-1", "WITHSCORES"]),
         Value::Hash(_) | Value::ExpiringHash(..) => ("HGETALL", &[]),
         Value::Stream(_) => ("XRANGE", &["-", "+"]),
-        Value::Module(_) | Value::Other(_) => return None,
+        Value::Module(_) | Value::Long(_) | Value::Other(_) => return None,
     })
 }
 
@@ -78,7 +78,9 @@ fn replace_elements(value: &mut Value, reply: Reply) -> Option<()> {
             let entries = array(reply)?.into_iter().map(stream_entry);
             stream.entries = entries.collect::<Option<_>>()?;
         }
-        Value::Module(_) | Value::Other(_) => unreachable!("no command has read this value"),
+        Value::Module(_) | Value::Long(_) | Value::Other(_) => {
+            unreachable!("no command has read this value")
+        }
     }
     Some(())
 }

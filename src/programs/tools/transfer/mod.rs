@@ -10,7 +10,8 @@
 //! - `verify`: compares two servers, by the `elements` that commands return.
 //! - `conflicts`: finds the values that an import would overwrite.
 //!
-//! Memory is bounded by a batch of keys and by the largest value, not by the number of keys.
+//! Memory is bounded by a batch of keys and by the largest value, not by the number of keys. Of a `Value::Long`, only
+//! one part is in memory.
 
 pub(super) mod conflicts;
 pub(super) mod data_id;

@@ -1,15 +1,17 @@
-//! Reads a value that is too large for one reply, with the commands of its type.
+//! Reads a value that is too large for one reply, with the commands of its type, or compares it part by part.
 //!
 //! If the key changes meanwhile, the result is a valid value that mixes its states, or none.
 
 use std::collections::BTreeMap;
 
 use super::link::Link;
+use super::verify::has_same_content;
 use crate::command::modules::ModuleType;
 use crate::tools::failure::Failure;
 use crate::tools::resp::{array, cursor_and_strings, field, is_error, string, strings};
 use crate::tools::unix_ms;
 use crate::wire::decode::Value as Reply;
+use crate::wire::rdb::long::LongValue;
 use crate::wire::rdb::value::{Group, Id, Pending, Producers, Stream, Times, Value};
 use crate::wire::rdb::write::{read_payload, read_payload_with};
 use crate::wire::request::OwnedArgs;
@@ -27,6 +29,20 @@ pub(super) fn read(link: &mut Link<'_>, db: u8, key: &[u8]) -> Result<Option<Val
     }
 }
 
+/// Whether a key has the same elements as a long value. Only one part of each is in memory.
+pub(super) fn equals(
+    link: &mut Link<'_>,
+    db: u8,
+    key: &[u8],
+    long: &LongValue,
+) -> Result<bool, Failure> {
+    match (Pages { link, db, key }).equals(long) {
+        Ok(is_equal) => Ok(is_equal),
+        Err(Stop::Changed) => Ok(false),
+        Err(Stop::Failed(failure)) => Err(failure),
+    }
+}
+
 fn number(reply: &Reply) -> Option<u64> {
     match reply {
         Reply::Int(number) => u64::try_from(*number).ok(),
@@ -37,6 +53,11 @@ fn number(reply: &Reply) -> Option<u64> {
 fn id(reply: &Reply) -> Option<Id> {
     let (ms, number) = reply.text()?.split_once('-')?;
     Some((ms.parse().ok()?, number.parse().ok()?))
+}
+
+/// The id of a stream's entry as an argument.
+pub(super) fn id_text((ms, number): Id) -> String {
+    format!("{ms}-{number}")
 }
 
 /// An element of a reply to `XRANGE`.
@@ -51,7 +72,7 @@ pub(super) fn joined<'w>(words: impl IntoIterator<Item = &'w Vec<u8>>) -> OwnedA
 
 /// The start of a range of a stream after this id.
 fn after(id: Option<Id>) -> String {
-    id.map_or("-".to_owned(), |(ms, number)| format!("({ms}-{number}"))
+    id.map_or("-".to_owned(), |id| format!("({}", id_text(id)))
 }
 
 enum Stop {
@@ -93,15 +114,13 @@ impl Pages<'_, '_> {
             "string" => Value::String(self.call("GET", &[], string)?),
             "list" => self.list()?,
             "set" => Value::Set(joined(self.scan("SSCAN", false)?.keys())),
-            "hash" => self.hash()?,
+            "hash" => {
+                let pairs = self.scan("HSCAN", true)?;
+                self.hash(&pairs)?
+            }
             "zset" => {
                 let pairs = self.scan("ZSCAN", true)?;
-                let scores = pairs
-                    .values()
-                    .map(|text| str::from_utf8(text).ok()?.parse().ok());
-                let scores: Option<Vec<f64>> = scores.collect();
-                let scores = scores.ok_or_else(|| Stop::Failed(self.link.unexpected("ZSCAN")))?;
-                Value::SortedSet(joined(pairs.keys()), scores)
+                self.sorted_set("ZSCAN", &pairs)?
             }
             "stream" => match self.stream_with_messages()? {
                 Some(value) => value,
@@ -115,6 +134,96 @@ impl Pages<'_, '_> {
             }
             _ => Value::Other(kind.into()),
         })
+    }
+
+    fn equals(&mut self, long: &LongValue) -> Result<bool, Stop> {
+        let mut found_count = 0;
+        for part in long.parts() {
+            let part = part.map_err(|reason| Stop::Failed(Failure::error(reason)))?;
+            let found = self.counterpart(&part, found_count)?;
+            if !has_same_content(&part, &found) {
+                return Ok(false);
+            }
+            found_count += found.element_count();
+        }
+        let length_command = match long.outline {
+            Value::String(_) => "STRLEN",
+            Value::List(_) => "LLEN",
+            Value::Set(_) => "SCARD",
+            Value::SortedSet(..) => "ZCARD",
+            Value::Stream(_) => "XLEN",
+            _ => "HLEN",
+        };
+        let length = self.call(length_command, &[], |it| number(&it))?;
+        // The length may be less than the count, because fields expire meanwhile.
+        let has_further_elements = length > found_count as u64;
+        if has_further_elements {
+            return Ok(false);
+        }
+        if matches!(long.outline, Value::Stream(_)) {
+            let outline = Value::Stream(Box::new(self.stream_with(Vec::new())?));
+            return Ok(has_same_content(&long.outline, &outline));
+        }
+        Ok(true)
+    }
+
+    /// Reads the elements with the positions, names or ids of a part that follows `position` elements.
+    fn counterpart(&mut self, part: &Value, position: usize) -> Result<Value, Stop> {
+        let count = part.element_count();
+        let [first, last] = [position, position + count - 1].map(|at| at.to_string());
+        let range = [first.as_bytes(), last.as_bytes()];
+        Ok(match part {
+            Value::String(_) => Value::String(self.call("GETRANGE", &range, string)?),
+            Value::List(_) => Value::List(joined(&self.call("LRANGE", &range, strings)?)),
+            Value::Set(members) => {
+                let found = self.look_up("SMISMEMBER", members.args().iter())?;
+                Value::Set(joined(found.keys()))
+            }
+            Value::SortedSet(members, _) => {
+                let found = self.look_up("ZMSCORE", members.args().iter())?;
+                self.sorted_set("ZMSCORE", &found)?
+            }
+            Value::Hash(words) | Value::ExpiringHash(words, _) => {
+                let found = self.look_up("HMGET", words.args().iter().step_by(2))?;
+                self.hash(&found)?
+            }
+            Value::Stream(stream) => Value::Stream(Box::new(Stream {
+                entries: self.entries(&id_text(stream.entries[0].0), count)?,
+                ..Stream::default()
+            })),
+            Value::Module(_) | Value::Long(_) | Value::Other(_) => {
+                unreachable!("such a value is no part")
+            }
+        })
+    }
+
+    /// Those of the elements that exist, with their values if they have any.
+    fn look_up<'n>(
+        &mut self,
+        command: &'static str,
+        names: impl Iterator<Item = &'n [u8]>,
+    ) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, Stop> {
+        let names = Vec::from_iter(names);
+        let replies = self.call(command, &names, array)?;
+        let mut found = BTreeMap::new();
+        for (name, reply) in names.into_iter().zip(replies) {
+            if !matches!(reply, Reply::Nil | Reply::Int(0)) {
+                found.insert(name.to_vec(), string(reply).unwrap_or_default());
+            }
+        }
+        Ok(found)
+    }
+
+    /// The members with the scores that `command` has returned.
+    fn sorted_set(
+        &self,
+        command: &'static str,
+        pairs: &BTreeMap<Vec<u8>, Vec<u8>>,
+    ) -> Result<Value, Stop> {
+        let score = |text: &Vec<u8>| str::from_utf8(text).ok()?.parse().ok();
+        let scores: Option<Vec<f64>> = pairs.values().map(score).collect();
+        let scores = scores.ok_or_else(|| Stop::Failed(self.link.unexpected(command)))?;
+        Ok(Value::SortedSet(joined(pairs.keys()), scores))
     }
 
     fn list(&mut self) -> Result<Value, Stop> {
@@ -156,8 +265,8 @@ impl Pages<'_, '_> {
         }
     }
 
-    fn hash(&mut self) -> Result<Value, Stop> {
-        let pairs = self.scan("HSCAN", true)?;
+    /// Reads the expiry of these fields.
+    fn hash(&mut self, pairs: &BTreeMap<Vec<u8>, Vec<u8>>) -> Result<Value, Stop> {
         let probe = self
             .link
             .call(self.db, &[b"HPEXPIRETIME", self.key, b"FIELDS", b"1", b""]);
@@ -207,20 +316,30 @@ impl Pages<'_, '_> {
         }
     }
 
+    /// Up to `count` entries of a stream, from the start of a range on.
+    fn entries(&mut self, start: &str, count: usize) -> Result<Vec<(Id, OwnedArgs)>, Stop> {
+        let count = count.to_string();
+        let args = [start.as_bytes(), b"+", b"COUNT", count.as_bytes()];
+        self.call("XRANGE", &args, |page| {
+            array(page)?.into_iter().map(stream_entry).collect()
+        })
+    }
+
     fn stream(&mut self) -> Result<Stream, Stop> {
-        let (mut entries, count) = (Vec::<(Id, OwnedArgs)>::new(), PAGE_ELEMENTS.to_string());
+        let mut entries = Vec::<(Id, OwnedArgs)>::new();
         loop {
             let start = after(entries.last().map(|(id, _)| *id));
-            let args = [start.as_bytes(), b"+", b"COUNT", count.as_bytes()];
-            let page: Vec<_> = self.call("XRANGE", &args, |page| {
-                array(page)?.into_iter().map(stream_entry).collect()
-            })?;
+            let page = self.entries(&start, PAGE_ELEMENTS)?;
             let is_last = page.len() < PAGE_ELEMENTS;
             entries.extend(page);
             if is_last {
-                break;
+                return self.stream_with(entries);
             }
         }
+    }
+
+    /// Reads all of a stream but its entries.
+    fn stream_with(&mut self, entries: Vec<(Id, OwnedArgs)>) -> Result<Stream, Stop> {
         let mut groups: Vec<Group> = self.call("XINFO GROUPS", &[], |reply| {
             let group = |info: &Reply| {
                 Some(Group {

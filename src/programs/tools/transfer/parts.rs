@@ -1,4 +1,4 @@
-//! Writes a collection that is too large for one command.
+//! Writes a value that is too large for one command, or for the memory.
 //!
 //! The elements are added to a temporary key in the same hash slot, which is then renamed: other clients see the old
 //! value or the complete new one. `RPUSH` and `XADD` cannot be repeated, so the key begins again if a reply is missing.
@@ -6,11 +6,13 @@
 use std::time::Instant;
 
 use super::link::{Batch, Link};
+use super::pages::id_text;
 use crate::slot;
 use crate::tools::connection::RETRY_TIME;
 use crate::tools::failure::Failure;
 use crate::wire::decode::Value as Reply;
-use crate::wire::rdb::value::{ELEMENT_BYTES, Id, Stream, Value};
+use crate::wire::rdb::long::LongValue;
+use crate::wire::rdb::value::{ELEMENT_BYTES, Stream, Value};
 use crate::wire::rdb::write::{Dialect, payload_in};
 use crate::wire::request::{Args, OwnedArgs};
 
@@ -38,7 +40,7 @@ pub(super) enum Existing {
     KeepUsed,
 }
 
-/// Writes a collection. Returns the reply that `SET` would have: nil if the key exists and is kept.
+/// Writes a collection or a long string. Returns the reply that `SET` would have: nil if the key exists and is kept.
 pub(super) fn write(
     link: &mut Link<'_>,
     (db, key): (u8, &[u8]),
@@ -46,6 +48,10 @@ pub(super) fn write(
     expires_ms: Option<&[u8]>,
     existing: Existing,
 ) -> Result<Reply, Failure> {
+    // The target may have no memory for a second copy of a key that it keeps.
+    if existing == Existing::Keep && link.call(db, &[b"EXISTS", key])? == Reply::Int(1) {
+        return Ok(Reply::Nil);
+    }
     let temporary = temporary_name(key);
     let mut first_loss = None;
     let reply = loop {
@@ -112,22 +118,15 @@ impl Parts<'_, '_> {
         name: &[u8],
         existing: Existing,
     ) -> Result<Reply, Stop> {
+        if let Value::Stream(stream) = value.outline() {
+            self.begin_stream(stream)?;
+        }
         match value {
-            Value::List(all) => self.add_all(b"RPUSH", 1, all.args().iter())?,
-            Value::Set(all) => self.add_all(b"SADD", 1, all.args().iter())?,
-            Value::Hash(all) => self.add_all(b"HSET", 2, all.args().iter())?,
-            Value::ExpiringHash(all, times) => self.add_expiring(all.args(), times)?,
-            Value::SortedSet(members, scores) => {
-                let pairs = scores.iter().zip(members.args().iter());
-                let words = pairs.flat_map(|(score, member)| {
-                    [format!("{score:e}").into_bytes(), member.to_vec()]
-                });
-                self.add_all(b"ZADD", 2, words)?;
-            }
-            Value::Stream(stream) => self.add_stream(stream)?,
-            Value::String(_) | Value::Module(_) | Value::Other(_) => {
-                unreachable!("such a value has no parts")
-            }
+            Value::Long(long) => self.add_parts(long)?,
+            whole => self.add_elements(whole, 0)?,
+        }
+        if let Value::Stream(stream) = value.outline() {
+            self.end_stream(stream)?;
         }
         if let Some(time) = expires_ms {
             self.add(b"PEXPIREAT", [time])?;
@@ -141,7 +140,7 @@ impl Parts<'_, '_> {
         self.batch
             .push(self.db, &[rename, &[self.key, name]].concat());
         let mut result = self.send();
-        let may_expire = expires_ms.is_some() || matches!(value, Value::ExpiringHash(..));
+        let may_expire = expires_ms.is_some() || matches!(value.outline(), Value::ExpiringHash(..));
         if may_expire && matches!(&result, Err(Stop::Rejected(text)) if text == b"ERR no such key")
         {
             if existing == Existing::Replace {
@@ -156,6 +155,48 @@ impl Parts<'_, '_> {
                 reply
             }
         })
+    }
+
+    fn add_parts(&mut self, long: &LongValue) -> Result<(), Stop> {
+        if matches!(long.outline, Value::String(_)) {
+            // The server allocates the string once. If it grew, the server would need memory for a copy.
+            self.add_elements(&Value::String(vec![0]), long.totals.elements - 1)?;
+        }
+        let mut position = 0;
+        for part in long.parts() {
+            let part = part.map_err(|reason| Stop::Failed(Failure::error(reason)))?;
+            self.add_elements(&part, position)?;
+            position += part.element_count();
+        }
+        Ok(())
+    }
+
+    /// Adds the elements of a value, or of a part that follows `position` elements.
+    fn add_elements(&mut self, part: &Value, position: usize) -> Result<(), Stop> {
+        match part {
+            Value::String(text) => self.add(b"SETRANGE", [position.to_string().as_bytes(), text]),
+            Value::List(all) => self.add_all(b"RPUSH", 1, all.args().iter()),
+            Value::Set(all) => self.add_all(b"SADD", 1, all.args().iter()),
+            Value::Hash(all) => self.add_all(b"HSET", 2, all.args().iter()),
+            Value::ExpiringHash(all, times) => self.add_expiring(all.args(), times),
+            Value::SortedSet(members, scores) => {
+                let pairs = scores.iter().zip(members.args().iter());
+                let words = pairs.flat_map(|(score, member)| {
+                    [format!("{score:e}").into_bytes(), member.to_vec()]
+                });
+                self.add_all(b"ZADD", 2, words)
+            }
+            Value::Stream(stream) => stream.entries.iter().try_for_each(|(id, fields)| {
+                let id = id_text(*id);
+                self.add(
+                    b"XADD",
+                    [id.as_bytes()].into_iter().chain(fields.args().iter()),
+                )
+            }),
+            Value::Module(_) | Value::Long(_) | Value::Other(_) => {
+                unreachable!("such a value is no part")
+            }
+        }
     }
 
     /// Adds elements that consist of `width` words each.
@@ -190,8 +231,7 @@ impl Parts<'_, '_> {
     }
 
     /// Only `RESTORE` creates pending entries that were deleted from their stream, so the groups come first.
-    fn add_stream(&mut self, stream: &Stream) -> Result<(), Stop> {
-        let text = |(ms, number): Id| format!("{ms}-{number}");
+    fn begin_stream(&mut self, stream: &Stream) -> Result<(), Stop> {
         let groups = payload_in(
             &Value::Stream(Box::new(Stream {
                 producers: stream.producers.clone(),
@@ -201,19 +241,14 @@ impl Parts<'_, '_> {
             })),
             self.dialect,
         );
-        self.add(b"RESTORE", [b"0".as_slice(), &groups])?;
-        for (id, fields) in &stream.entries {
-            let id = text(*id);
-            self.add(
-                b"XADD",
-                [id.as_bytes()].into_iter().chain(fields.args().iter()),
-            )?;
-        }
-        let (last, added, deleted) = (
-            text(stream.last),
-            stream.added.to_string(),
-            text(stream.max_deleted),
-        );
+        self.add(b"RESTORE", [b"0".as_slice(), &groups])
+    }
+
+    /// Sets the ids and the count that the entries have not determined.
+    fn end_stream(&mut self, stream: &Stream) -> Result<(), Stop> {
+        let last = id_text(stream.last);
+        let added = stream.added.to_string();
+        let deleted = id_text(stream.max_deleted);
         let words = [&last, "ENTRIESADDED", &added, "MAXDELETEDID", &deleted];
         self.add(b"XSETID", words.map(str::as_bytes))
     }

@@ -133,6 +133,32 @@ pub(super) enum Origin {
     Commands,
 }
 
+/// As [`read_from`], for a comparison with the `expected` value of each key. If that is long, the server's value may
+/// not fit the memory either. It is compared here, and `handle` gets the expected value or a placeholder for another.
+pub(super) fn read_to_compare<'v>(
+    origin: Origin,
+    link: &mut Link<'_>,
+    keys: &[Name],
+    expected: impl Iterator<Item = Option<&'v Stored>>,
+    handle: Handler<'_>,
+) -> Result<(), Failure> {
+    let mut begin = 0;
+    for (at, stored_key) in expected.enumerate() {
+        let Some(Value::Long(long)) = stored_key.map(|it| &it.value) else {
+            continue;
+        };
+        read_from(origin, link, &keys[begin..at], handle)?;
+        begin = at + 1;
+        let (db, key) = &keys[at];
+        let value = match pages::equals(link, *db, key, long)? {
+            true => Value::Long(long.clone()),
+            false => Value::Other("another value".into()),
+        };
+        pass_with_expiry(link, &keys[at..=at], vec![Some(value)], handle)?;
+    }
+    read_from(origin, link, &keys[begin..], handle)
+}
+
 /// As [`read`], with the origin of the elements.
 pub(super) fn read_from(
     origin: Origin,
@@ -164,19 +190,29 @@ pub(super) fn read_from(
                     values
                 }
             };
-            let times = match link.has_relative_times {
-                true => estimated_times(link, keys)?,
-                false => for_each_key(link, "PEXPIRETIME", keys)?,
-            };
-            let pairs = values.into_iter().zip(&times);
-            handle(
-                keys,
-                pairs.map(|(value, time)| stored(value, time)).collect(),
-            )?;
+            pass_with_expiry(link, keys, values, handle)?;
             (begin, bytes) = (end, 0);
         }
     }
     Ok(())
+}
+
+/// Reads the expiry of keys, and passes them to `handle` with these values.
+fn pass_with_expiry(
+    link: &mut Link<'_>,
+    keys: &[Name],
+    values: Vec<Option<Value>>,
+    handle: Handler<'_>,
+) -> Result<(), Failure> {
+    let times = match link.has_relative_times {
+        true => estimated_times(link, keys)?,
+        false => for_each_key(link, "PEXPIRETIME", keys)?,
+    };
+    let pairs = values.into_iter().zip(&times);
+    handle(
+        keys,
+        pairs.map(|(value, time)| stored(value, time)).collect(),
+    )
 }
 
 /// The replies that `PEXPIRETIME` would have, by the clock of this machine.

@@ -21,6 +21,7 @@ use crate::tools::failure::Failure;
 use crate::tools::output::{ErrorReplies, counted, print};
 use crate::tools::unix_ms;
 use crate::wire::quote::double_quoted;
+use crate::wire::rdb::long::LongValue;
 use crate::wire::rdb::value::{Id, Part, Stream, Value};
 use crate::wire::request::OwnedArgs;
 
@@ -117,9 +118,10 @@ impl<'v, 'o> Verifier<'v, 'o> {
         keys: &[Name],
         expected: &[Option<Stored>],
     ) -> Result<(), Failure> {
+        let all_expected = expected.iter().map(Option::as_ref);
         let (bar, differences, mut expected) = (&self.bar, &mut self.differences, expected.iter());
         self.keys += keys.len() as u64;
-        reader::read_from(Origin::Commands, self.target, keys, &mut |keys, found| {
+        let mut compare = |keys: &[Name], found: Vec<Option<Stored>>| {
             let now_ms = unix_ms() + EXPIRY_MARGIN_MS;
             for (((db, key), found), expected) in keys.iter().zip(&found).zip(expected.by_ref()) {
                 if let Some(text) = difference(
@@ -135,7 +137,14 @@ impl<'v, 'o> Verifier<'v, 'o> {
                 }
             }
             Ok(())
-        })
+        };
+        reader::read_to_compare(
+            Origin::Commands,
+            self.target,
+            keys,
+            all_expected,
+            &mut compare,
+        )
     }
 
     /// Prints the summary. Returns whether everything is equal.
@@ -177,6 +186,12 @@ pub(super) fn difference(
     }
 }
 
+/// Whether two values are equal, apart from their encodings and from fields that are about to expire.
+pub(super) fn has_same_content(one: &Value, other: &Value) -> bool {
+    let now_ms = (unix_ms() + EXPIRY_MARGIN_MS).unsigned_abs();
+    content(one, now_ms) == content(other, now_ms)
+}
+
 /// The name and the last id of a consumer group, and the id and the consumer of each pending entry.
 type GroupContent<'v> = (&'v [u8], Id, Vec<(Id, &'v [u8])>);
 
@@ -195,6 +210,8 @@ enum Content<'v> {
     /// As it is stored: a dump may have another version, or addresses in the memory of Redis.
     Module(Vec<u8>),
     Sketch(Vec<Part>),
+    /// [`reader::read_to_compare`] has compared its elements.
+    Long(&'v LongValue),
     Unreadable,
 }
 
@@ -236,6 +253,8 @@ fn content(value: &Value, now_ms: u64) -> Option<Content<'_>> {
             .map(Content::Document)
             .or_else(|| Some(Content::Module(modules::loaded(module)?.1)))
             .unwrap_or(Content::Unreadable),
+        Value::Long(long) if long.totals.latest_ms <= now_ms => return None,
+        Value::Long(long) => Content::Long(long),
         Value::Other(_) => Content::Unreadable,
     })
 }

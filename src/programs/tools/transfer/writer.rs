@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   SET key value [PXAT ms] [NX]     strings
-//!   RESTORE … ABSTTL [REPLACE]       other types; large ones in parts
+//!   RESTORE … ABSTTL [REPLACE]       other types; large collections and long values in parts
 //!   FUNCTION LOAD [REPLACE]          function libraries
 //! ```
 //!
@@ -353,7 +353,7 @@ impl<'o> Writer<'o> {
     }
 
     fn write(&mut self, name: &Name, stored: &Stored) -> Result<(), Failure> {
-        let existing = match stored.value {
+        let existing = match stored.value.outline() {
             Value::Stream(_)
                 if self.copying.undoes_flush && self.is_unused_stream(name.0, &name.1)? =>
             {
@@ -378,12 +378,13 @@ impl<'o> Writer<'o> {
         let time = expires_ms.map(|at| at.to_string());
         let time = time.as_ref().map(String::as_bytes);
         let replaces = existing == Existing::Replace;
-        let dialect = match value {
+        let is_long = matches!(value, Value::Long(_));
+        let dialect = match value.outline() {
             Value::Other(kind) => {
                 self.tally.skip_key(&self.bar, key, kind);
                 return Ok(Written::Skipped);
             }
-            Value::String(value) => {
+            Value::String(value) if !is_long => {
                 let mut words = vec![b"SET".as_slice(), key, value];
                 words.extend(time.into_iter().flat_map(|at| [b"PXAT", at]));
                 words.extend((!replaces).then_some(b"NX".as_slice()));
@@ -402,7 +403,7 @@ impl<'o> Writer<'o> {
         let bytes = value.bytes();
         let has_parts = !matches!(value, Value::Module(_));
         let is_large = has_parts && bytes > SMALL_BYTES && bytes > self.whole_bytes_max()?;
-        if existing == Existing::KeepUsed || is_large || self.needs_entries(value)? {
+        if existing == Existing::KeepUsed || is_long || is_large || self.needs_entries(value)? {
             let reply = parts::write(&mut self.link, (*db, key), (value, dialect), time, existing)?;
             return Ok(Written::Answered(reply));
         }

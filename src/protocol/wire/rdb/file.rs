@@ -7,10 +7,11 @@
 use crc::{Digest, Table};
 
 use super::input::CRC64;
+use super::long::LongValue;
 use super::output::{length, string};
 use super::packed::TrailingLength;
 use super::value::{Id, Stream, Value};
-use super::write::{Dialect, encoded, stream_kind};
+use super::write::{Dialect, ElementLayout, encoded, stream_kind};
 use super::{Key, LIBRARY, read, stream};
 use crate::wire::request::OwnedArgs;
 
@@ -41,6 +42,14 @@ pub struct OpenStream {
     left: usize,
 }
 
+/// A [`LongValue`] of which an [`Encoder`] has not got all parts.
+pub struct OpenValue(Format);
+
+enum Format {
+    Elements(ElementLayout),
+    Stream(OpenStream),
+}
+
 impl Encoder {
     /// Begins a dump.
     pub fn new(dialect: Dialect) -> Encoder {
@@ -67,7 +76,8 @@ impl Encoder {
         }
     }
 
-    /// Adds a key, unless its value was skipped. The databases may be in any order.
+    /// Adds a key, unless its value was skipped. The databases may be in any order. A long value needs
+    /// [`begin_long`](Self::begin_long) instead.
     pub fn key(&mut self, key: &Key) {
         let value = encoded(&key.value, self.dialect, self.form);
         let Some((&kind, value)) = value.split_first() else {
@@ -136,6 +146,37 @@ impl Encoder {
         }
         if open.left == 0 {
             stream::write_state(open.kind, &open.stream, open.len, first, &mut self.out);
+        }
+    }
+
+    /// Begins a key whose value is `long`. All of its [parts](Self::part) follow.
+    pub fn begin_long(&mut self, key: &Key, long: &LongValue) -> OpenValue {
+        let totals = long.totals;
+        if matches!(long.outline, Value::Stream(_)) {
+            let outline = Key {
+                name: key.name.clone(),
+                value: long.outline.clone(),
+                ..*key
+            };
+            let open = self.begin_stream(outline, totals.elements, totals.bytes);
+            return OpenValue(Format::Stream(open));
+        }
+        let layout = ElementLayout::new(&long.outline, totals.earliest_ms, self.dialect);
+        self.begin_key(key, layout.kind);
+        layout.write_head(totals.elements, &mut self.out);
+        OpenValue(Format::Elements(layout))
+    }
+
+    /// Adds the next part of a long value.
+    pub fn part(&mut self, open: &mut OpenValue, part: Value) {
+        match (&mut open.0, part) {
+            (Format::Elements(layout), part) => layout.write_elements(&part, &mut self.out),
+            (Format::Stream(open), Value::Stream(part)) => {
+                for (id, fields) in part.entries {
+                    self.entry(open, id, fields);
+                }
+            }
+            (Format::Stream(_), _) => unreachable!("the parts of a stream are streams"),
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use super::long::LongValue;
 use super::packed;
 use crate::wire::request::OwnedArgs;
 
@@ -27,6 +28,8 @@ pub enum Value {
     Stream(Box<Stream>),
     /// The value of a module.
     Module(Box<Module>),
+    /// A string or a collection whose elements are not in memory.
+    Long(Box<LongValue>),
     /// A value that was skipped: what it is.
     Other(Cow<'static, str>),
 }
@@ -45,7 +48,43 @@ impl Value {
         match self {
             Value::List(all) | Value::Set(all) | Value::Hash(all) => Some(all),
             Value::SortedSet(all, _) | Value::ExpiringHash(all, _) => Some(all),
-            Value::String(_) | Value::Stream(_) | Value::Module(_) | Value::Other(_) => None,
+            Value::String(_)
+            | Value::Stream(_)
+            | Value::Module(_)
+            | Value::Long(_)
+            | Value::Other(_) => None,
+        }
+    }
+
+    /// The [outline](LongValue::outline) of a long value, and any other value as it is.
+    pub fn outline(&self) -> &Value {
+        match self {
+            Value::Long(long) => &long.outline,
+            value => value,
+        }
+    }
+
+    /// The number of elements, members, fields or entries; for a string, of its bytes.
+    pub fn element_count(&self) -> usize {
+        match self {
+            Value::String(text) => text.len(),
+            Value::List(all) | Value::Set(all) | Value::SortedSet(all, _) => all.args().len(),
+            Value::Hash(all) | Value::ExpiringHash(all, _) => all.args().len() / 2,
+            Value::Stream(stream) => stream.entries.len(),
+            Value::Long(long) => long.totals.elements,
+            Value::Module(_) | Value::Other(_) => 0,
+        }
+    }
+
+    /// Lets the fields of a hash expire earlier by this time.
+    pub(super) fn expire_earlier(&mut self, ms: u64) {
+        match self {
+            Value::ExpiringHash(_, times) => {
+                let times = times.iter_mut().flatten();
+                times.for_each(|at| *at = at.saturating_sub(ms));
+            }
+            Value::Long(long) => long.expire_earlier(ms),
+            _ => {}
         }
     }
 
@@ -69,8 +108,10 @@ impl Value {
     /// Whether it is a stream with a field or value of 16,378, 2,097,146 or 268,435,450 bytes, for which no payload
     /// exists that all servers read. They disagree on the length after such an entry of a listpack.
     pub fn has_disputed_length(&self) -> bool {
-        let Value::Stream(stream) = self else {
-            return false;
+        let stream = match self {
+            Value::Stream(stream) => stream,
+            Value::Long(long) => return long.totals.has_disputed_length,
+            _ => return false,
         };
         let mut words = stream.entries.iter().flat_map(|(_, it)| it.args().iter());
         words.any(packed::is_disputed)
@@ -89,6 +130,7 @@ impl Value {
             Value::String(text) => text.len(),
             Value::Stream(stream) => stream.entries.iter().map(|(_, fields)| bytes(fields)).sum(),
             Value::Module(module) => module.parts.iter().map(Part::bytes).sum(),
+            Value::Long(long) => long.totals.bytes,
             value => value.words().map_or(0, bytes),
         }
     }

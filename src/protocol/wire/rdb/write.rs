@@ -190,59 +190,102 @@ pub(super) fn stream_kind(stream: &Stream, dialect: Dialect) -> u8 {
 /// The type of a value and its bytes; nothing for one that was skipped.
 pub(super) fn encoded(value: &Value, dialect: Dialect, form: TrailingLength) -> Vec<u8> {
     let mut out = Vec::with_capacity(256);
-    let mut strings = |kind, width, all: Args<'_>| {
-        out.push(kind);
-        length(all.len() as u64 / width, &mut out);
-        all.iter().for_each(|word| string(word, &mut out));
-    };
     match value {
-        Value::List(all) => strings(read::LIST, 1, all.args()),
-        Value::Set(all) => strings(read::SET, 1, all.args()),
-        Value::Hash(all) => strings(read::HASH, 2, all.args()),
-        Value::ExpiringHash(fields, times) if dialect == Dialect::Valkey => {
-            out.push(read::VALKEY_HASH);
-            length(times.len() as u64, &mut out);
-            let mut words = fields.args().iter();
-            for time in times {
-                let pair = words.by_ref().take(2);
-                pair.for_each(|word| string(word, &mut out));
-                out.extend(time.unwrap_or(u64::MAX).to_le_bytes());
-            }
-        }
-        Value::ExpiringHash(fields, times) => {
-            out.push(read::EXPIRING_HASH);
-            let earliest_ms = times.iter().flatten().min().copied().unwrap_or_default();
-            out.extend(earliest_ms.to_le_bytes());
-            length(times.len() as u64, &mut out);
-            let mut words = fields.args().iter();
-            for time in times {
-                length(time.map_or(0, |time| time - earliest_ms + 1), &mut out);
-                let pair = words.by_ref().take(2);
-                pair.for_each(|word| string(word, &mut out));
-            }
-        }
-        Value::SortedSet(members, scores) => {
-            out.push(read::SORTED_SET);
-            length(scores.len() as u64, &mut out);
-            for (member, score) in members.args().iter().zip(scores) {
-                string(member, &mut out);
-                out.extend(score.to_le_bytes());
-            }
-        }
         Value::Stream(stream) => {
             let kind = stream_kind(stream, dialect);
             out.push(kind);
             stream::write(kind, stream, form, &mut out);
-        }
-        Value::String(text) => {
-            out.push(read::STRING);
-            string(text, &mut out);
         }
         Value::Module(value) => {
             out.push(read::MODULE);
             module::write(value, &mut out);
         }
         Value::Other(_) => {}
+        Value::Long(_) => unreachable!("a long value is written in parts"),
+        _ => {
+            let earliest_ms = match value {
+                Value::ExpiringHash(_, times) => times.iter().flatten().min().copied(),
+                _ => None,
+            };
+            let layout = ElementLayout::new(value, earliest_ms, dialect);
+            out.push(layout.kind);
+            layout.write_head(value.element_count(), &mut out);
+            layout.write_elements(value, &mut out);
+        }
     }
     out
+}
+
+/// The format of a string, or of a collection that is no stream: a head with the length, and then the elements.
+#[derive(Clone, Copy)]
+pub(super) struct ElementLayout {
+    /// The type in a dump.
+    pub(super) kind: u8,
+    /// Redis stores the expiry of fields relative to this time.
+    earliest_ms: u64,
+}
+
+impl ElementLayout {
+    /// The format for values of this type. `earliest_ms`: when the first field of a hash expires.
+    pub(super) fn new(value: &Value, earliest_ms: Option<u64>, dialect: Dialect) -> ElementLayout {
+        let kind = match value {
+            Value::String(_) => read::STRING,
+            Value::List(_) => read::LIST,
+            Value::Set(_) => read::SET,
+            Value::SortedSet(..) => read::SORTED_SET,
+            Value::Hash(_) => read::HASH,
+            Value::ExpiringHash(..) if dialect == Dialect::Valkey => read::VALKEY_HASH,
+            Value::ExpiringHash(..) => read::EXPIRING_HASH,
+            _ => unreachable!("this type has another format"),
+        };
+        ElementLayout {
+            kind,
+            earliest_ms: earliest_ms.unwrap_or_default(),
+        }
+    }
+
+    /// Appends what precedes `count` elements.
+    pub(super) fn write_head(self, count: usize, out: &mut Vec<u8>) {
+        if self.kind == read::EXPIRING_HASH {
+            out.extend(self.earliest_ms.to_le_bytes());
+        }
+        length(count as u64, out);
+    }
+
+    /// Appends the elements of a value, or of one of its parts.
+    pub(super) fn write_elements(self, part: &Value, out: &mut Vec<u8>) {
+        match part {
+            Value::String(text) => out.extend_from_slice(text),
+            Value::ExpiringHash(fields, times) => self.write_fields(fields.args(), times, out),
+            // Only other parts of this hash have fields that expire.
+            Value::Hash(fields) if self.kind != read::HASH => {
+                self.write_fields(fields.args(), &[], out);
+            }
+            Value::List(all) | Value::Set(all) | Value::Hash(all) => {
+                all.args().iter().for_each(|word| string(word, out));
+            }
+            Value::SortedSet(members, scores) => {
+                for (member, score) in members.args().iter().zip(scores) {
+                    string(member, out);
+                    out.extend(score.to_le_bytes());
+                }
+            }
+            _ => unreachable!("this type has another format"),
+        }
+    }
+
+    /// Appends fields with their values and their expiry. Those beyond `times` have none.
+    fn write_fields(self, words: Args<'_>, times: &[Option<u64>], out: &mut Vec<u8>) {
+        for at in 0..words.len() / 2 {
+            let time = times.get(at).copied().flatten();
+            if self.kind == read::EXPIRING_HASH {
+                length(time.map_or(0, |time| time - self.earliest_ms + 1), out);
+            }
+            string(words.at(2 * at), out);
+            string(words.at(2 * at + 1), out);
+            if self.kind == read::VALKEY_HASH {
+                out.extend(time.unwrap_or(u64::MAX).to_le_bytes());
+            }
+        }
+    }
 }

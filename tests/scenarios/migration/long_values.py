@@ -1,0 +1,93 @@
+"""Values above 2 MiB pass through the tools in parts, from a backup or a directory."""
+
+from support.caps import ulimit
+from support.copying import Tool, Tunnel, content, peer, tool, url
+from support.deployment import pipeline
+from support.harness import check, contains, equal, scenario
+from support.resp import ErrorReply
+from support.server import REDIS_8, VALKEY, Server
+
+TOOL_MIB = 56
+ELEMENT_BYTES = 16_000
+
+
+def element(number):
+    return f"{number} ".ljust(ELEMENT_BYTES, "x")
+
+
+def write(client, *commands):
+    equal([it for it in pipeline(client, *commands) if isinstance(it, ErrorReply)], [])
+
+
+def fill_list_and_stream(client, length):
+    for number in range(length):
+        write(client, ("RPUSH", "list", element(number)), ("XADD", "stream", f"{number + 1}-0", "f", element(number)))
+    write(client, "XGROUP CREATE stream g 0", "XREADGROUP GROUP g c COUNT 3 STREAMS stream >")
+    write(client, f"XDEL stream 2-0 {length}-0", "EXPIRE list 9000")
+
+
+def limited_tool(*arguments):
+    with Tool(*arguments, prefix=ulimit("data", TOOL_MIB)) as running:
+        return running.finish()
+
+
+@scenario(only_marline=True, seconds=300)
+def a_list_and_a_stream_above_the_memory_of_the_tools_are_restored_and_exported(tmp_path):
+    backup = tmp_path / "backup"
+    with Server(data="data") as source, source.connect() as client:
+        fill_list_and_stream(client, 3_800)
+        expected = content(source)
+        limited_tool("backup", source.address, backup)
+        limited_tool("export", source.address, tmp_path / "dump.rdb")
+    with peer(REDIS_8, "--dir", tmp_path) as redis:
+        check(content(redis) == expected, "the export differs")
+    with Server() as target:
+        limited_tool("restore", backup, "--into", target.address)
+        check(content(target) == expected, "the restore differs")
+        # The import compares the stream, which exists, and writes the list.
+        equal(target.call("DEL", "list"), 1)
+        contains(limited_tool("import", "--verify", target.address, backup), "verified: 2, different: 0")
+        check(content(target) == expected, "the import differs")
+
+
+@scenario(only_marline=True, seconds=300)
+def long_values_of_each_type_are_copied_and_compared_in_parts(tmp_path):
+    backup, length = tmp_path / "backup", 200
+    with Server(data="data") as source, source.connect() as client:
+        fill_list_and_stream(client, length)
+        for number in range(length):
+            text = element(number)
+            write(client, ("APPEND", "string", text), ("SADD", "set", text), ("ZADD", "zset", number / 7, text))
+            write(client, ("HSET", "hash", number, text), ("HSET", "expiring", number, text))
+        write(client, "HEXPIRE expiring 9000 FIELDS 1 7", "HEXPIRE expiring 8000 FIELDS 1 100", "SET short 1")
+        expected = content(source)
+        tool("backup", source.address, backup)
+        source.terminate()
+        for environment, stored, dialect in ((REDIS_8, source.data, "redis"), (VALKEY, backup, "valkey")):
+            (tmp_path / dialect).mkdir()
+            tool("export", "--format", dialect, stored, tmp_path / dialect / "dump.rdb")
+            with peer(environment, "--dir", tmp_path / dialect) as server:
+                check(content(server) == expected, f"the file for {dialect} differs")
+    with peer(REDIS_8) as redis:
+        contains(tool("export", "--verify", backup, url(redis)), "verified: 8, different: 0")
+        check(content(redis) == expected, "the export differs")
+
+    with Server() as target, target.connect() as client, Tunnel(target) as tunnel:
+        tunnel.lose_reply_to = b"RPUSH"
+        contains(tool("import", "--verify", tunnel.address, backup), "verified: 8, different: 0")
+        equal(tunnel.lose_reply_to, None)
+        check(content(target) == expected, "the import differs")
+
+        # Each key in turn differs, and is then deleted. An import that fails its check changes nothing.
+        for key, change in (
+            ("list", "RPUSH list more"),
+            ("string", "SETRANGE string 2000000 y"),
+            ("set", ("SREM", "set", element(9))),
+            ("zset", ("ZADD", "zset", -1, element(9))),
+            ("hash", "HSET hash 9 other"),
+            ("expiring", "HPERSIST expiring FIELDS 1 100"),
+            ("stream", "XACK stream g 1-0"),
+        ):
+            write(client, change)
+            contains(tool("import", target.address, backup, code=1), f'the key "{key}" in database 0 with another')
+            write(client, ("DEL", key))
