@@ -21,6 +21,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use rustix::fs::{Mode, OFlags};
 
 use super::owner::Owner;
+use super::publish::is_temporary;
 use super::values::name::PREFIX;
 use super::{DIRECTORY, Disk, FileInfo};
 use crate::compact::CompactSort;
@@ -375,7 +376,11 @@ impl Disk for RealDisk {
         fs::rename(self.path_of(from), self.path_of(to)).map_err(named(from))?;
         let mut files = self.files();
         files.remove(to);
-        if let Some(open) = files.remove(from) {
+        // XFS keeps the space that it has preallocated for a growing file until that is closed.
+        let is_complete = |open: &Open| is_temporary(from) && !open.is_dirty.load(SeqCst);
+        if let Some(open) = files.remove(from)
+            && !is_complete(&open)
+        {
             files.insert(to.to_owned(), open);
         }
         Ok(())

@@ -89,6 +89,25 @@ fn both_disks_satisfy_the_contract() {
     fs::remove_dir_all(path).unwrap();
 }
 
+/// XFS frees the preallocated space after the end of a file only then.
+#[test]
+fn a_real_disk_closes_a_published_file_unless_it_has_unsynced_writes() {
+    let path = scratch("published");
+    let disk = RealDisk::open(&path).unwrap();
+    for (name, is_synced) in [("synced", true), ("unsynced", false)] {
+        let temporary = format!("{name}.tmp");
+        disk.write(&temporary, 0, b"x").unwrap();
+        if is_synced {
+            disk.sync(&temporary).unwrap();
+        }
+        disk.rename(&temporary, name).unwrap();
+        let descriptors = fs::read_dir("/proc/self/fd").unwrap().flatten();
+        let mut files = descriptors.filter_map(|it| fs::read_link(it.path()).ok());
+        assert_eq!(files.any(|it| it.ends_with(name)), !is_synced);
+    }
+    fs::remove_dir_all(path).unwrap();
+}
+
 #[test]
 fn a_real_disk_is_private_to_its_owner_and_locked_by_one_process() {
     let path = scratch("owner").join("in").join("deep");
