@@ -132,6 +132,23 @@ fn consumers_block_no_reactor_and_their_chunks_leave_the_disk() {
 }
 
 #[test]
+fn a_long_approximate_trim_reads_only_the_first_node_and_the_chunk_that_it_cuts() {
+    let mut world = filled(plan(1));
+    let reads = |world: &World| world.node(1).unwrap().engine.cold_reads.count;
+    let before = reads(&world);
+    // A node of Redis holds four such entries.
+    assert_eq!(
+        world.request(1, "XTRIM stream MINID ~ 1403 LIMIT 0"),
+        "1400"
+    );
+    assert_eq!(blocking_reads(&mut world), 0);
+    assert!(reads(&world) - before < 20, "{}", reads(&world) - before);
+    check(&mut world, 1, 1_400..LEN, |it| {
+        format!("XRANGE stream {0} {0}", it + 1)
+    });
+}
+
+#[test]
 fn a_pass_waits_for_its_first_chunks_and_keeps_none_of_a_long_list() {
     let mut world = filled(plan(1));
     buggify::set(Size::Job, Some(30));

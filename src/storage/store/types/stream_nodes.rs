@@ -3,6 +3,9 @@
 //! Redis begins a node when the last one has `stream-node-max-entries` entries, or the next entry would bring its
 //! listpack to `stream-node-max-bytes`. Trimming leaves the first entry at the beginning of a node, so counting from
 //! there finds the same nodes, unless single entries were deleted.
+//!
+//! A [long trim](is_long_trim) takes all nodes to be as long as the first one. It would otherwise read all the entries
+//! that it removes, which may be on the disk.
 
 use std::cell::Cell;
 use std::ops::Range;
@@ -25,6 +28,8 @@ const FIELDS_BYTES: usize = 256;
 const AHEAD_ENTRIES: usize = 32;
 /// A walk over fewer entries is not remembered.
 const REMEMBERED_ENTRIES_MIN: usize = 8;
+/// Trimming examines about so many bytes of entries at most.
+const WALKED_BYTES_MAX: usize = 512 << 10;
 /// Streams whose last walks are remembered.
 const REMEMBERED_STREAMS: usize = 32;
 
@@ -131,6 +136,46 @@ pub(super) fn most_trimmed(
     }
 }
 
+/// Whether the removal of `most` of `len` entries with so many bytes is too long for a walk over them.
+pub(super) fn is_long_trim(most: usize, len: usize, bytes: usize) -> bool {
+    most as u128 * bytes as u128 > len as u128 * WALKED_BYTES_MAX as u128
+}
+
+/// Counts the entries in the first node of a stream.
+pub(super) struct FirstNode {
+    node: Option<Node>,
+    settings: StreamSettings,
+}
+
+impl FirstNode {
+    pub(super) fn new(settings: StreamSettings) -> FirstNode {
+        FirstNode {
+            node: None,
+            settings,
+        }
+    }
+
+    /// Takes the next entry. Returns false if that begins the second node.
+    pub(super) fn add(&mut self, record: &[u8]) -> bool {
+        let (id, words) = (id_at(record, 0), Records(&record[ID_BYTES..]));
+        let is_within = self
+            .node
+            .as_ref()
+            .is_none_or(|it| it.has_room(words, self.settings));
+        if is_within {
+            self.node
+                .get_or_insert_with(|| Node::new(id, words))
+                .add(id, words);
+        }
+        is_within
+    }
+
+    /// The most entries up to `most` that fill whole nodes of this length.
+    pub(super) fn round_down(&self, most: usize) -> usize {
+        most - most % self.node.as_ref().map_or(1, |it| it.entries)
+    }
+}
+
 /// How many entries it examines to remove at most so many.
 pub(super) fn most_examined(most: usize) -> usize {
     most + 1 + AHEAD_ENTRIES
@@ -153,6 +198,13 @@ pub fn trimmed(
     let most = most_trimmed(len, excess, limit, settings);
     if most == 0 || most == len {
         return Some((len, most));
+    }
+    if is_long_trim(most, len, entry.large.map_or(0, |it| it.items.bytes())) {
+        let mut first = FirstNode::new(settings);
+        stream
+            .entries
+            .visit(0..most + 1, false, |record| first.add(record));
+        return Some((len, first.round_down(most)));
     }
     if most < REMEMBERED_ENTRIES_MIN {
         return Some((len, last_node(stream, most, most + 1, settings).start));

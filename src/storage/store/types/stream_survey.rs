@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use super::stream::{Rules, Stream, id_at};
 use super::stream_group_ops::{EXAMINED_FACTOR, most_claimed};
+use super::stream_nodes::FirstNode;
 use super::{stream_nodes, stream_ops};
 use crate::command::op::Action;
 use crate::command::stream_id::{StreamId, Trim};
@@ -177,9 +178,7 @@ impl Surveyor<'_> {
                 let most =
                     stream_nodes::most_trimmed(len, excess, options.limit.0, self.survey.streams);
                 if (1..len).contains(&most) {
-                    let examined = stream_nodes::most_examined(most);
-                    self.survey
-                        .pass_over(entries, 0..examined.min(entries.len()));
+                    self.walk_nodes(most, len);
                 }
                 self.survey.cut(entries, count, false);
             }
@@ -193,6 +192,26 @@ impl Surveyor<'_> {
                 self.trim_acknowledged(if is_by_id { excess } else { entries.len() }, count);
             }
         }
+    }
+
+    /// The search for the nodes of Redis, to remove at most so many of `len` entries.
+    fn walk_nodes(&mut self, most: usize, len: usize) {
+        let entries = self.entries;
+        // These bytes lack an added entry. If only that makes the trim long, the whole walk includes its chunks.
+        if !stream_nodes::is_long_trim(most, len, entries.bytes()) {
+            let examined = stream_nodes::most_examined(most);
+            return self
+                .survey
+                .pass_over(entries, 0..examined.min(entries.len()));
+        }
+        let mut first = FirstNode::new(self.survey.streams);
+        let examine = &mut |record: &[u8]| match first.add(record) {
+            true => Verdict::Keep,
+            false => Verdict::Stop,
+        };
+        self.survey
+            .pass(entries, 0..entries.len().min(most + 1), false, examine);
+        self.survey.cut(entries, first.round_down(most), false);
     }
 
     fn trim_acknowledged(&mut self, end: usize, mut count: usize) {
