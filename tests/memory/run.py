@@ -158,6 +158,8 @@ class Run:
         self.kill_nodes()
         self.stage("check", lambda: self.tool("check", directory))
         self.stage("export", lambda: self.tool("export", "--incomplete", "--allow-loss", directory, dump))
+        recovery = ["recover", directory] if self.cluster else ["recover", "--drop-damaged", directory]
+        self.stage("recover", lambda: self.tool(*recovery))
         if has_backup:
             self.stage("import", lambda: self.restore(backup))
 

@@ -198,7 +198,8 @@ pub(super) fn load_snapshot(
     let mut shards = Vec::new();
     let (disk, keys) = (Arc::clone(&files.disk), |id| files.secret(id));
     let keep = &mut |shard| shards.push(shard);
-    loading::load_snapshot_with(disk, name, &keys, seed, &mut report, keep, spills)?;
+    let new_shard = &|number| Recovery::new(number, seed);
+    loading::load_snapshot_with(disk, name, &keys, new_shard, &mut report, keep, spills)?;
     match shards.pop() {
         Some(shard) if shards.is_empty() && shard.number() == number => Ok(shard),
         _ => {

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use super::compaction::Rewrite;
 use super::files::{self, DAMAGED, Files, Kind, MAP};
 use super::loading::{self, Loader};
+use super::overflow::Overflow;
 use super::{identity, restore};
 use crate::disk::encryption::KeyLookup;
 use crate::disk::snapshot_file::read::{self, SnapshotReader};
@@ -26,7 +27,6 @@ use crate::disk::{DIRECTORY, Damage, Disk, FileInfo};
 use crate::shard::meta::{Meta, Part, split_block};
 use crate::shard::recovery::Recovery;
 use crate::shard::state::SOLE_REPLICA;
-use crate::store::HashSeed;
 use crate::store::cold::blocks::{end_block, read_end};
 use crate::store::damaged::{DamagedKey, OnDamage};
 use crate::topology::map::META;
@@ -34,6 +34,7 @@ use crate::topology::map::META;
 /// Builds the shard of a snapshot whose value files may be missing or corrupted.
 struct GapLoader<'l> {
     shard: Recovery,
+    overflow: &'l Overflow,
     disk: &'l Arc<dyn Disk>,
     listed: &'l [FileInfo],
     keys: KeyLookup<'l>,
@@ -41,7 +42,7 @@ struct GapLoader<'l> {
 
 impl Loader for GapLoader<'_> {
     fn begin(&mut self, part: &Part) {
-        self.shard = Recovery::new(part.shard, self.shard.store().seed());
+        self.shard = self.overflow.shard(part.shard);
         self.shard.on_damage = OnDamage::Skip;
         self.shard.begin_load(part, 0);
     }
@@ -70,7 +71,7 @@ pub fn load_with_gaps(
     disk: &Arc<dyn Disk>,
     name: &str,
     keys: KeyLookup<'_>,
-    seed: HashSeed,
+    overflow: &Overflow,
 ) -> Result<Option<(Meta, Recovery)>, Damage> {
     let open = || SnapshotReader::open(Arc::clone(disk), name, keys);
     let mut block = Vec::new();
@@ -80,7 +81,8 @@ pub fn load_with_gaps(
     let (mut reader, meta) = open()?;
     let meta = Meta::decode(&meta).map_err(|reason| Damage::new(name, 0, reason))?;
     let mut loader = GapLoader {
-        shard: Recovery::new(0, seed),
+        shard: overflow.shard(0),
+        overflow,
         disk,
         listed: &list(&**disk)?,
         keys,
@@ -125,11 +127,15 @@ impl Salvage {
     fn load_standalone(files: &Files, listed: &[FileInfo]) -> Result<Salvage, Damage> {
         let (disk, secret) = (&files.disk, |id| files.secret(id));
         let identity = identity::read(Arc::clone(disk))?;
+        let overflow = Overflow::lasting(files, identity.seed);
+        let new_shard = &|number| overflow.shard(number);
         let mut shards = Vec::new();
+        // The value files that snapshots need, but that could not be opened.
+        let mut unopened = Vec::new();
         for number in (0..identity.shards).chain([META]) {
-            let mut shard = Recovery::new(number, identity.seed);
+            let mut shard = new_shard(number);
             if let Some(name) = snapshots_of(listed, number).last() {
-                match load_with_gaps(disk, name, &secret, identity.seed)? {
+                match load_with_gaps(disk, name, &secret, &overflow)? {
                     Some((_, loaded)) => shard = loaded,
                     None => {
                         let (disk, keep) = (Arc::clone(disk), &mut |it| shard = it);
@@ -137,13 +143,20 @@ impl Salvage {
                             disk,
                             name,
                             &secret,
-                            identity.seed,
+                            new_shard,
                             &mut |_, _| {},
                             keep,
                         )?;
                     }
                 }
             }
+            unopened.extend(
+                shard
+                    .store()
+                    .value_files()
+                    .iter()
+                    .flat_map(|it| it.unopened()),
+            );
             shards.push(shard);
         }
         let (end, _) = loading::replay_synced_log(
@@ -174,7 +187,7 @@ impl Salvage {
         {
             let text = name.text();
             match read::verify(Arc::clone(disk), &text, None) {
-                Ok(_) if damaged.iter().all(|it| it.file != text) && is_open(&shards, &name) => {}
+                Ok(_) if damaged.iter().all(|it| it.file != text) && !unopened.contains(&name) => {}
                 Err(damage) if !damage.is_corruption => return Err(damage),
                 _ => damaged_files.push(name),
             }
@@ -229,13 +242,6 @@ impl Salvage {
         }
         disk.sync(DIRECTORY)
     }
-}
-
-/// Whether a value file could be opened, if its shard needs it.
-fn is_open(shards: &[Recovery], name: &ValueFileName) -> bool {
-    let shard = shards.get(usize::from(name.shard));
-    let values = shard.and_then(|it| it.store().value_files());
-    values.is_none_or(|it| name.ids.start >= it.end() || it.has_file(name))
 }
 
 /// The names of the snapshots of a shard, the newest last.

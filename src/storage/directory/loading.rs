@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::catalog::Catalog;
 use crate::compact::CollectMap;
 use crate::disk::encryption::KeyLookup;
+use crate::disk::snapshot_file::BLOCK_BYTES_MAX;
 use crate::disk::snapshot_file::read::SnapshotReader;
 use crate::disk::values::ValueFiles;
 use crate::disk::values::name::ValueId;
@@ -17,7 +18,6 @@ use crate::shard::meta::{CONTINUES, Meta, Part};
 use crate::shard::recovery::Recovery;
 use crate::shard::section;
 use crate::shard::state::{LogBudget, SOLE_REPLICA};
-use crate::store::HashSeed;
 use crate::store::cold::blocks::read_end;
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::META;
@@ -25,6 +25,7 @@ use crate::topology::map::META;
 use super::catalog_file;
 use super::files::{self, MAP};
 use super::identity::{self, Identity};
+use super::overflow::Overflow;
 use super::spilling::LoadSpills;
 
 /// Largest number of keys to reserve memory for at once, seven bytes each, because a file claims them.
@@ -56,10 +57,13 @@ pub trait Loader {
     fn load_catalog(&mut self, _: Catalog) {}
 }
 
+/// Creates the empty shard with a number.
+pub type NewShard<'n> = &'n dyn Fn(u16) -> Recovery;
+
 /// Builds shards in memory, and passes them to `on_shard`.
 struct ShardLoader<'l> {
     shard: Recovery,
-    seed: HashSeed,
+    new_shard: NewShard<'l>,
     on_shard: &'l mut dyn FnMut(Recovery),
     spills: Option<&'l mut LoadSpills>,
     disk: Arc<dyn Disk>,
@@ -81,7 +85,7 @@ impl ShardLoader<'_> {
 
 impl Loader for ShardLoader<'_> {
     fn begin(&mut self, part: &Part) {
-        self.shard = Recovery::new(part.shard, self.seed);
+        self.shard = (self.new_shard)(part.shard);
         let keys = part.keys.min(RESERVED_KEYS_MAX) as usize;
         self.shard.begin_load(part, keys);
     }
@@ -102,7 +106,7 @@ impl Loader for ShardLoader<'_> {
     }
 
     fn end(&mut self) {
-        let next = Recovery::new(0, self.seed);
+        let next = (self.new_shard)(0);
         (self.on_shard)(std::mem::replace(&mut self.shard, next));
     }
 }
@@ -116,11 +120,11 @@ pub fn load_snapshot(
     disk: Arc<dyn Disk>,
     name: &str,
     keys: KeyLookup<'_>,
-    seed: HashSeed,
+    new_shard: NewShard<'_>,
     on_progress: &mut dyn FnMut(u64, u64),
     on_shard: &mut dyn FnMut(Recovery),
 ) -> Result<Meta, Damage> {
-    load_snapshot_with(disk, name, keys, seed, on_progress, on_shard, None)
+    load_snapshot_with(disk, name, keys, new_shard, on_progress, on_shard, None)
 }
 
 /// As [`load_snapshot`], and spills after each block.
@@ -131,7 +135,7 @@ pub fn load_snapshot_with(
     disk: Arc<dyn Disk>,
     name: &str,
     keys: KeyLookup<'_>,
-    seed: HashSeed,
+    new_shard: NewShard<'_>,
     on_progress: &mut dyn FnMut(u64, u64),
     on_shard: &mut dyn FnMut(Recovery),
     spills: Option<&mut LoadSpills>,
@@ -140,8 +144,8 @@ pub fn load_snapshot_with(
     let meta = Meta::decode(&meta).map_err(|reason| Damage::new(name, 0, reason))?;
     check_key_count(&reader, name, &meta)?;
     let mut loader = ShardLoader {
-        shard: Recovery::new(0, seed),
-        seed,
+        shard: new_shard(0),
+        new_shard,
         on_shard,
         spills,
         disk,
@@ -185,6 +189,8 @@ pub fn read_parts(
         loader.begin(part);
         let mut count = 0;
         while let Some(of_part) = tag.filter(|tag| tag & !CONTINUES == u32::from(part.shard)) {
+            // A long string has many blocks. A buffer that doubles would briefly take three times its length.
+            entries.reserve_exact(block.len());
             entries.extend_from_slice(&block);
             let mut loaded = 0;
             if of_part & CONTINUES == 0 {
@@ -193,6 +199,7 @@ pub fn read_parts(
                     .map_err(|reason| Damage::new(name, at, reason))?
                     as u64;
                 entries.clear();
+                entries.shrink_to(BLOCK_BYTES_MAX);
             }
             count += loaded;
             on_progress(reader.position() - at, loaded);
@@ -435,9 +442,9 @@ pub fn load_shards(
     let listed = disk.list();
     let listed = listed.map_err(|error| Damage::new("the directory", 0, error.to_string()))?;
     let numbers = (0..identity.shards).chain([META]);
-    let mut shards: Vec<Recovery> = numbers
-        .map(|number| Recovery::new(number, identity.seed))
-        .collect();
+    let overflow = Overflow::temporary(disk, identity.seed);
+    let new_shard = &|number| overflow.shard(number);
+    let mut shards: Vec<Recovery> = numbers.map(new_shard).collect();
     // Names are sorted, so a later snapshot of a shard is newer.
     let snapshots: BTreeMap<u16, &str> = (listed.iter())
         .filter_map(|file| Some((files::parse_snapshot_name(&file.name)?.0, &*file.name)))
@@ -449,7 +456,7 @@ pub fn load_shards(
             }
         };
         let disk = Arc::clone(disk);
-        load_snapshot(disk, name, keys, identity.seed, on_progress, &mut keep)?;
+        load_snapshot(disk, name, keys, new_shard, on_progress, &mut keep)?;
     }
     let node = &identity.node;
     let on_record: OnRecord<'_> = &mut |record, _| on_progress(record.payload.len() as u64, 0);

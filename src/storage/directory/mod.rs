@@ -4,7 +4,7 @@
 //! - [`identity`]: the node and the number of shards that the directory belongs to.
 //! - [`map_file`]: the last known cluster map; [`catalog_file`]: the catalog of a standalone node.
 //! - [`graph_file`]: the vector graphs of an index; [`usage_file`]: which keys are hot. Both are a `cache_file`.
-//! - [`loading`]: from files to shards.
+//! - [`loading`]: from files to shards. Meanwhile a node spills values by [`spilling`], and a tool by [`overflow`].
 //! - [`compaction`]: value files without their dead values; [`expansion`]: snapshots with all their values.
 //! - [`scrub`]: verifies the value files of a running node; [`damaged_keys`]: drops the keys of corrupted ones.
 //! - [`backup`]: files with all shards of a node or cluster; [`restore`]: from a backup to a directory.
@@ -30,6 +30,7 @@ pub mod identity;
 pub mod loading;
 pub mod map_file;
 pub mod opening;
+pub mod overflow;
 pub mod past;
 pub mod recover;
 pub mod relocation;

@@ -270,17 +270,24 @@ impl Past {
     /// A file is damaged, or the node has meanwhile removed one that the plans need.
     pub fn load(&self, plans: &BTreeMap<u16, Plan>) -> Result<Vec<Recovery>, Damage> {
         let (reader, seed, mut shards) = (&self.reader, self.identity.seed, BTreeMap::new());
+        // These shards spill nothing: the directory may be that of a running node, whose disk they must not fill.
+        let new_shard = &|number| Recovery::new(number, seed);
         for (&number, plan) in plans {
-            let mut shard = Recovery::new(number, seed);
+            let mut shard = new_shard(number);
             if plan.origin > 0 {
                 let (name, keys) = (files::snapshot_name(number, plan.origin), |id| {
                     reader.secret(id)
                 });
                 let keep = &mut |it| shard = it;
                 // The node may have removed a value file of the history that this snapshot does not need.
-                while let Err(damage) =
-                    loading::load_snapshot(reader.disk(), &name, &keys, seed, &mut |_, _| {}, keep)
-                {
+                while let Err(damage) = loading::load_snapshot(
+                    reader.disk(),
+                    &name,
+                    &keys,
+                    new_shard,
+                    &mut |_, _| {},
+                    keep,
+                ) {
                     if !reader.view.forget_removed() {
                         return Err(reader.view.locate(damage));
                     }

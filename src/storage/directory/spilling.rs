@@ -104,7 +104,8 @@ impl GrowthLimit {
     }
 }
 
-fn bytes_of(store: &Databases) -> usize {
+/// The memory that the keys of a store use.
+pub(super) fn bytes_of(store: &Databases) -> usize {
     store.memory_bytes() - store.free_bytes()
 }
 

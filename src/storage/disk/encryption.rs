@@ -200,8 +200,13 @@ impl Keyring {
         if disk.list()?.iter().any(|file| file.name == name) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
+        Keyring::generate(at_ms, entropy).replace(disk, name)
+    }
+
+    /// A keyring with one new key, in memory.
+    pub fn generate(at_ms: u64, entropy: &mut Entropy) -> Keyring {
         let keys = vec![Key::generate(1, at_ms, entropy)];
-        Keyring { keys }.replace(disk, name)
+        Keyring { keys }
     }
 
     /// Adds a new key to the keyring and its file, makes it the active one, and returns its id. A crash leaves the old

@@ -59,6 +59,8 @@ struct State {
     marker_disk: Option<Arc<dyn Disk>>,
     /// Whether an id without a file counts as covered, so that only its read fails.
     allows_gaps: bool,
+    /// The files that have left such gaps, because they are too corrupted to be opened.
+    unopened: Vec<ValueFileName>,
 }
 
 impl State {
@@ -157,8 +159,11 @@ impl ValueFiles {
         }
         needed.compact_sort_by_key(|(name, _)| Reverse(name.number));
         for (name, bytes) in needed {
-            let file = match ValueFile::open(Arc::clone(disk), name, bytes, keys) {
-                Err(damage) if allows_gaps && damage.is_corruption => continue,
+            let file = match ValueFile::open(Arc::clone(disk), name.clone(), bytes, keys) {
+                Err(damage) if allows_gaps && damage.is_corruption => {
+                    state.unopened.push(name);
+                    continue;
+                }
                 opened => Arc::new(opened?),
             };
             match state.overlaps(&file.name.ids) {
@@ -187,6 +192,11 @@ impl ValueFiles {
     /// The current files, in the order of their ids.
     pub fn current(&self) -> Vec<Arc<ValueFile>> {
         self.state().current.values().cloned().collect()
+    }
+
+    /// The corrupted files that [`open_with_gaps`](Self::open_with_gaps) has skipped.
+    pub fn unopened(&self) -> Vec<ValueFileName> {
+        self.state().unopened.clone()
     }
 
     /// Whether a file covers an id.

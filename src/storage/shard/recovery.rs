@@ -38,6 +38,9 @@ use crate::topology::map::shard_name;
 /// Gets the store and the time after each committed change that is applied. It may spill values.
 pub type AfterChange<'a> = &'a mut dyn FnMut(&mut Databases, u64);
 
+/// The same after each block of a snapshot too, for as long as a shard is restored.
+pub type OnGrowth = Box<dyn FnMut(&mut Databases, u64) + Send + Sync>;
+
 /// A shard that is being restored.
 pub struct Recovery {
     number: u16,
@@ -55,6 +58,8 @@ pub struct Recovery {
     snapshot_ms: u64,
     /// What becomes of an operation that needs a corrupted cold value.
     pub on_damage: OnDamage,
+    /// Spills values in a tool.
+    pub on_growth: Option<OnGrowth>,
 }
 
 /// A complete snapshot of the leader.
@@ -89,6 +94,7 @@ impl Recovery {
             budget: LogBudget::of_data(0),
             snapshot_ms: 0,
             on_damage: OnDamage::Fail,
+            on_growth: None,
         }
     }
 
@@ -170,7 +176,11 @@ impl Recovery {
     /// # Errors
     /// The block is malformed.
     pub fn load(&mut self, block: &[u8]) -> Result<usize, String> {
-        self.store.load(block, self.applied.at_ms)
+        let count = self.store.load(block, self.applied.at_ms)?;
+        if let Some(on_growth) = &mut self.on_growth {
+            on_growth(&mut self.store, self.applied.at_ms);
+        }
+        Ok(count)
     }
 
     /// Gives the keys their usage, after the log is replayed.
@@ -383,6 +393,9 @@ impl Recovery {
             // No limit counts the long values that it has removed.
             drop(self.store.take_deferred_free());
             after_change(&mut self.store, at_ms);
+            if let Some(on_growth) = &mut self.on_growth {
+                on_growth(&mut self.store, at_ms);
+            }
             changes = &changes[used..];
         }
         Ok(())

@@ -12,6 +12,7 @@ use marline::disk::snapshot_file::BLOCK_BYTES_MAX;
 use marline::disk::snapshot_file::read::{SnapshotReader, verify};
 use marline::disk::{Disk, FileInfo};
 use marline::shard::meta::Meta;
+use marline::shard::recovery::Recovery;
 use marline::store::HashSeed;
 
 /// A read-only disk with one file.
@@ -77,7 +78,7 @@ fn load(disk: Arc<dyn Disk>) {
         disk.clone(),
         "image",
         &keys,
-        HashSeed(1, 2),
+        &|number| Recovery::new(number, HashSeed(1, 2)),
         &mut |_, keys| read += keys,
         &mut |shard| shards.push(shard),
     );

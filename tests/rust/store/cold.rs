@@ -16,6 +16,7 @@ use marline::disk::values::ValueFiles;
 use marline::disk::values::file::{ValueFile, file_bytes_max};
 use marline::engine::keyspace::{Keyspace, View};
 use marline::shard::meta::{Meta, split_block};
+use marline::shard::recovery::Recovery;
 use marline::store::cold::blocks::end_block;
 use marline::store::cold::search::SpillSearch;
 use marline::store::cold::spill::Spill;
@@ -220,8 +221,13 @@ impl Background {
             Arc::new(self.disk.clone()),
             files::snapshot_name(0, self.saves),
         );
-        let loaded =
-            loading::load_snapshot(disk, &name, &|_| None, SEED, &mut |_, _| {}, &mut |it| {
+        let loaded = loading::load_snapshot(
+            disk,
+            &name,
+            &|_| None,
+            &|it| Recovery::new(it, SEED),
+            &mut |_, _| {},
+            &mut |it| {
                 assert_eq!(
                     it.store().digest(moment.at_ms),
                     moment.digest,

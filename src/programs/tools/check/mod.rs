@@ -9,8 +9,8 @@
 //! The digest covers the keys that are not expired at the latest time in the data, whether or not expired keys are
 //! still stored: directories with the same contents have the same digests.
 //!
-//! The tool writes only the lock file. An incomplete last record is reported, but is not damage, unless the manifest
-//! shows that it was synced.
+//! The tool writes only the lock file, and temporary files if the values exceed its memory. An incomplete last record
+//! is reported, but is not damage, unless the manifest shows that it was synced.
 
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
@@ -27,6 +27,7 @@ use crate::command::encode;
 use crate::command::encode::describe;
 use crate::date;
 use crate::directory::files::{self, BACKUPS, IDENTITY, Kind};
+use crate::directory::overflow::Overflow;
 use crate::directory::{backup, catalog_file, damaged_keys, identity, loading, opening};
 use crate::disk::encryption::{KEY_BYTES, Keyring};
 use crate::disk::header;
@@ -121,7 +122,7 @@ impl Check {
             of_values: 0,
             not_decrypted: 0,
             shards: None,
-            seed: self.seed,
+            overflow: Overflow::temporary(&self.disk, self.seed),
             latest: BTreeMap::new(),
             manifest: None,
         };
@@ -193,7 +194,7 @@ impl Check {
                 let (shards, node) = (identity.shards, identity.node);
                 findings.shards = Some(shards);
                 // Snapshots load faster with the seed that they were written with.
-                findings.seed = identity.seed;
+                findings.overflow = Overflow::temporary(&self.disk, identity.seed);
                 findings.file(file, 0, &format!("{shards} shards, node {node}"));
                 self.manifest(listed, &node, findings);
                 if let Err(damage) = catalog_file::check_required(&self.disk, listed) {
@@ -222,7 +223,7 @@ impl Check {
     fn snapshot(&self, file: &FileInfo, shard: u16, index: u64, findings: &mut Findings<'_>) {
         let mut loaded = None;
         let mut keep = |recovery| loaded = Some(recovery);
-        let (key_id, meta) = match self.load(file, findings.seed, &mut keep) {
+        let (key_id, meta) = match self.load(file, &findings.overflow, &mut keep) {
             Ok(read) => read,
             Err(damage) => return findings.damage(&damage),
         };
@@ -257,7 +258,7 @@ impl Check {
     fn load(
         &self,
         file: &FileInfo,
-        seed: HashSeed,
+        overflow: &Overflow,
         keep: &mut dyn FnMut(Recovery),
     ) -> Result<(u32, Option<Meta>), Damage> {
         let (disk, name) = (|| Arc::clone(&self.disk), &file.name);
@@ -274,11 +275,14 @@ impl Check {
             KeyStatus::Available => {}
         }
         let keys = |id| self.secret(id);
-        if let Some((meta, shard)) = damaged_keys::load_with_gaps(&self.disk, name, &keys, seed)? {
+        if let Some((meta, shard)) =
+            damaged_keys::load_with_gaps(&self.disk, name, &keys, overflow)?
+        {
             keep(shard);
             return Ok((key_id, Some(meta)));
         }
-        let meta = loading::load_snapshot(disk(), name, &keys, seed, &mut |_, _| {}, keep)?;
+        let new_shard = &|number| overflow.shard(number);
+        let meta = loading::load_snapshot(disk(), name, &keys, new_shard, &mut |_, _| {}, keep)?;
         Ok((key_id, Some(meta)))
     }
 
@@ -366,12 +370,12 @@ impl Check {
 
     /// Replays the log over the latest snapshots and applies it, as at the start of a node. Prints the shards.
     fn replay(&self, shards: u16, findings: &mut Findings<'_>) {
-        let (latest, seed) = (&mut findings.latest, findings.seed);
+        let (latest, overflow) = (&mut findings.latest, &findings.overflow);
         let mut shards: Vec<Recovery> = (0..shards)
             .chain([META])
             .map(|number| {
                 let loaded = latest.remove(&number);
-                loaded.unwrap_or_else(|| Recovery::new(number, seed))
+                loaded.unwrap_or_else(|| overflow.shard(number))
             })
             .collect();
         let snapshots = shards.iter().map(|shard| shard.applied().index);
@@ -462,7 +466,7 @@ struct Findings<'o> {
     not_decrypted: u64,
     /// Number of shards, if the identity file can be read.
     shards: Option<u16>,
-    seed: HashSeed,
+    overflow: Overflow,
     /// The latest snapshot of each shard.
     latest: BTreeMap<u16, Recovery>,
     /// The manifest, if it and the identity file can be read.

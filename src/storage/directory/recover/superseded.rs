@@ -9,6 +9,7 @@ use std::sync::Arc;
 use super::snapshots::write_snapshot_to;
 use crate::directory::files::Files;
 use crate::directory::loading;
+use crate::directory::overflow::Overflow;
 use crate::shard::recovery::Recovery;
 use crate::store::HashSeed;
 
@@ -43,10 +44,12 @@ pub(super) fn save(
 /// Loads the replicas that earlier attempts have saved.
 pub(super) fn load(files: &Files, cluster: u64, seed: HashSeed) -> Result<Vec<Recovery>, String> {
     let mut replicas = Vec::new();
+    let overflow = Overflow::temporary(&files.disk, seed);
+    let new_shard = &|number| overflow.shard(number);
     for name in names(files, cluster).map_err(|error| error.to_string())? {
         let disk = Arc::clone(&files.backups);
         let keys = |id| files.secret(id);
-        loading::load_snapshot(disk, &name, &keys, seed, &mut |_, _| {}, &mut |it| {
+        loading::load_snapshot(disk, &name, &keys, new_shard, &mut |_, _| {}, &mut |it| {
             replicas.push(it);
         })
         .map_err(|damage| damage.to_string())?;

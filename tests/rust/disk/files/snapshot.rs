@@ -12,6 +12,7 @@ use marline_storage::disk::snapshot_file::write::SnapshotWriter;
 use marline_storage::disk::{Damage, Disk};
 use marline_storage::shard::members::Members;
 use marline_storage::shard::meta::{Meta, Part};
+use marline_storage::shard::recovery::Recovery;
 use marline_storage::shard::section::HardState;
 use marline_storage::shard::state::{AppliedState, SOLE_REPLICA};
 use marline_storage::store::HashSeed;
@@ -430,7 +431,8 @@ fn a_file_too_short_for_its_number_of_keys_is_rejected() {
         let writer = SnapshotWriter::create(disk.clone(), NAME, None, &mut entropy(5), &meta);
         writer.unwrap().finish().unwrap();
         let seed = HashSeed(1, 2);
-        let loaded = load_snapshot(disk, NAME, &|_| None, seed, &mut |_, _| {}, &mut drop);
+        let new_shard = &|number| Recovery::new(number, seed);
+        let loaded = load_snapshot(disk, NAME, &|_| None, new_shard, &mut |_, _| {}, &mut drop);
         let damage = loaded.unwrap_err();
         assert!(damage.reason.contains(reason), "{damage}");
     }

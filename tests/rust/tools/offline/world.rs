@@ -75,8 +75,15 @@ impl World {
                 let place = &mut recoveries[usize::from(shard)];
                 let disk = Arc::clone(&shared);
                 let mut keep = |recovery| *place = recovery;
-                loading::load_snapshot(disk, &name, &secret, SEED, &mut |_, _| {}, &mut keep)
-                    .unwrap();
+                loading::load_snapshot(
+                    disk,
+                    &name,
+                    &secret,
+                    &|it| Recovery::new(it, SEED),
+                    &mut |_, _| {},
+                    &mut keep,
+                )
+                .unwrap();
             }
         }
         let end = loading::replay_log(&*shared, &secret, &mut recoveries, &mut |_, _| {}).unwrap();
