@@ -113,6 +113,7 @@ fn main() {
     options.needs_moves = matches.opt_present("moves");
     options.needs_loans = matches.opt_present("loans");
     options.needs_spills = matches.opt_present("spills");
+    options.needs_shortages = matches.opt_present("shortages");
     options.has_search = matches.opt_present("search");
     options.seconds = number("seconds").unwrap_or(options.seconds);
     if let Some(text) = matches.opt_str("without") {
@@ -169,6 +170,11 @@ fn grammar() -> getopts::Options {
         )
         .optflag("", "loans", "give every seed several shards that lend keys")
         .optflag("", "moves", "let every seed spread and gather its keys")
+        .optflag(
+            "",
+            "shortages",
+            "let the processes of every seed run short of memory",
+        )
         .optflag("", "spills", "let every seed keep values on disk only")
         .optflag(
             "",

@@ -59,6 +59,8 @@ pub struct RunOptions {
     pub has_search: bool,
     /// Whether values are spilled to disk, whatever the seed draws.
     pub needs_spills: bool,
+    /// Whether processes run short of memory, whatever the seed draws.
+    pub needs_shortages: bool,
 }
 
 impl RunOptions {
@@ -72,11 +74,12 @@ impl RunOptions {
             needs_moves: false,
             has_search: false,
             needs_spills: false,
+            needs_shortages: false,
         }
     }
 
-    /// Keys move in a fifth of the fresh seeds, and values are spilled in half of them. Those up to a million stay what
-    /// tests and mutations have chosen.
+    /// Keys move in a fifth of the fresh seeds, values are spilled in half of them, and memory is short in a third.
+    /// Those up to a million stay what tests and mutations have chosen.
     pub(super) fn swarm(&self) -> Swarm {
         let mut swarm =
             match self.needs_moves || self.seed > 1_000_000 && self.seed.is_multiple_of(5) {
@@ -88,6 +91,9 @@ impl RunOptions {
         }
         if self.needs_spills || self.seed > 1_000_000 && self.seed % 2 == 1 {
             swarm.add_spills();
+        }
+        if self.needs_shortages || self.seed > 1_000_000 && self.seed.is_multiple_of(3) {
+            swarm.add_shortages();
         }
         swarm
     }
@@ -106,6 +112,9 @@ impl RunOptions {
         }
         if self.needs_spills {
             text.push_str(" --spills");
+        }
+        if self.needs_shortages {
+            text.push_str(" --shortages");
         }
         if self.needs_moves {
             text.push_str(" --moves");

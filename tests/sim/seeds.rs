@@ -38,6 +38,19 @@ fn short_seeds_with_cold_values_pass() {
 }
 
 #[test]
+fn short_seeds_with_shortages_of_memory_pass() {
+    for (seed, needs_spills) in [(1, true), (2, false)] {
+        let options = RunOptions {
+            needs_shortages: true,
+            needs_spills,
+            seconds: 10,
+            ..RunOptions::new(0)
+        };
+        check(seed..=seed, &options);
+    }
+}
+
+#[test]
 fn short_seeds_with_search_pass() {
     for (seed, needs_loans, needs_moves) in [(1, false, false), (2, true, false), (3, false, true)]
     {

@@ -79,7 +79,7 @@ fn draw_sizes(rng: &mut Rng) -> Vec<(Size, usize)> {
             Size::StorePages => return None,
             Size::StepKeys | Size::MovedKey | Size::LentKey | Size::FlatDocument => return None,
             Size::Backlog | Size::HotBytes | Size::ColdValue | Size::ValueFile => return None,
-            Size::ScrubPeriod | Size::Chunk | Size::ColdTurns => return None,
+            Size::ScrubPeriod | Size::Chunk | Size::ColdTurns | Size::SpareBytes => return None,
             Size::Inflight | Size::SnapshotSlice | Size::BlocksAhead | Size::PendingReplies => 6,
         };
         let chosen = rng.usize(1..=most);
@@ -280,6 +280,13 @@ impl Swarm {
             (Size::ScrubPeriod, choose(&mut rng, &[500, 5_000])),
             (Size::Chunk, choose(&mut rng, &[1, 1, 100, 32 << 10])),
         ]);
+    }
+
+    /// Lets about a third of the faults leave processes little memory.
+    pub fn add_shortages(&mut self) {
+        self.plan.has_shortages = true;
+        let others: u32 = self.weights.iter().map(|it| it.1).sum();
+        self.weights.push((FaultKind::MemoryFull, others / 2 + 1));
     }
 
     /// Whether values are spilled to disk.
@@ -523,6 +530,7 @@ impl Swarm {
             ("moves", plan.has_moves),
             ("search", self.has_search),
             ("spills", self.spills()),
+            ("shortages", plan.has_shortages),
             ("TLS", plan.has_tls),
             ("host names", plan.has_containers),
             ("cluster secret", plan.has_secret),

@@ -39,6 +39,7 @@ use marline::reactor::backend::{Raw, Ready};
 use marline::reactor::timer::Nanos;
 use marline::reactor::transport::TlsConfig;
 use marline::server;
+use marline::testing::buggify::{self, Size};
 use marline::testing::failpoint::{self, Halted};
 use simulation::disk::rot::Rot;
 use simulation::disk::{Crash, SimDisk};
@@ -106,6 +107,8 @@ struct Machine {
     hidden_until: Nanos,
     /// When its next stalled turn begins and ends.
     stall: Option<Range<Nanos>>,
+    /// The memory that its process can spare; `None`: any.
+    spare_bytes: Option<usize>,
     /// The version of the protocol between nodes that its program speaks.
     version: u32,
     /// Whether the node joins a cluster when it starts without data.
@@ -305,6 +308,7 @@ impl World {
             disks: 1,
             rot: None,
             has_aborted: false,
+            spare_bytes: None,
             awaits_repair: false,
             restore_count: 0,
             has_failed: false,
@@ -664,7 +668,9 @@ impl World {
                 has_run = true;
                 self.turns += 1;
                 TURN.set((number + 1, now));
+                buggify::set(Size::SpareBytes, machine.spare_bytes);
                 let result = failpoints::turn(process, machine.at);
+                buggify::set(Size::SpareBytes, None);
                 self.net.end_turn(machine.at);
                 let result = match result {
                     Ok(result) => result,

@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicIsize, Ordering};
 
 use super::allocator;
 use super::usage::{LIMITS_INTERVAL, Memory};
+use crate::testing::buggify::{self, Size};
 
 /// The reserve is this part of the limit.
 const RESERVE_DIVISOR: usize = 10;
@@ -48,13 +49,19 @@ pub fn can_take(bytes: usize) -> bool {
 /// Whether a command may take so many more bytes while it runs; see [`Account::spare`].
 pub fn can_spare(bytes: usize) -> bool {
     let requested = allocator::requested_bytes().cast_signed();
-    let spare = SPARE_CEILING.load(Ordering::Relaxed) - requested;
+    let spare = within_simulation(SPARE_CEILING.load(Ordering::Relaxed) - requested);
     let spare = spare.max(0).cast_unsigned();
     // Nothing is measured during the command, so what it has freed must not stay resident.
     if (spare / 8..=spare).contains(&bytes) {
         allocator::return_free_pages();
     }
     bytes <= spare
+}
+
+/// Limits spare bytes to those of the simulated node whose turn it is. All such nodes share one allocator.
+#[inline(always)]
+fn within_simulation(spare: isize) -> isize {
+    spare.min(buggify::size(Size::SpareBytes, isize::MAX.cast_unsigned()).cast_signed())
 }
 
 /// The result of a measurement.
@@ -200,7 +207,7 @@ impl Account {
     /// Bytes that can still be taken for a while: requests, replies, copies, and the values of scripts.
     #[inline]
     pub fn spare(&self) -> isize {
-        self.room() + (self.reserve / 2).cast_signed()
+        within_simulation(self.room() + (self.reserve / 2).cast_signed())
     }
 
     /// As [`spare`](Self::spare), but at least 0.

@@ -78,11 +78,13 @@ pub enum Size {
     Chunk,
     /// If set beside `HotBytes`, each turn ends with all values cold, so that each command meets them so.
     ColdTurns,
+    /// Bytes of memory that the process can spare. A simulation sets them before each turn of a node.
+    SpareBytes,
 }
 
 impl Size {
     /// All sizes, in the order of their declaration.
-    pub const ALL: [Size; 27] = [
+    pub const ALL: [Size; 28] = [
         Size::LogRetained,
         Size::LogSnapshot,
         Size::Message,
@@ -110,6 +112,7 @@ impl Size {
         Size::ScrubPeriod,
         Size::Chunk,
         Size::ColdTurns,
+        Size::SpareBytes,
     ];
 }
 

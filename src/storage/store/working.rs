@@ -14,6 +14,7 @@ use super::undo::save::COPIED_BYTES_MAX;
 use crate::command::op::{Action, ValueType};
 use crate::command::operands::SortedRange;
 use crate::machine::{account, allocator};
+use crate::testing::buggify::{self, Size};
 use crate::wire::reply::NO_MEMORY_LEFT;
 
 /// So many bytes are always granted: a full node still runs small commands.
@@ -52,10 +53,16 @@ impl Refused {
     }
 }
 
+/// A simulated node is short of memory at far smaller sizes.
+#[inline(always)]
+fn unchecked_bytes() -> usize {
+    buggify::size(Size::SpareBytes, UNCHECKED_BYTES_MAX)
+}
+
 /// Whether a command may take so many bytes. This is for one that can do without them.
 #[inline]
 pub fn is_available(bytes: usize) -> bool {
-    bytes <= UNCHECKED_BYTES_MAX || account::can_spare(bytes)
+    bytes <= unchecked_bytes() || account::can_spare(bytes)
 }
 
 /// Asks for so many bytes.
@@ -77,7 +84,7 @@ pub fn ask(bytes: usize) -> Result<(), &'static str> {
 pub fn ask_further(bytes: usize, taken: usize) -> Result<(), &'static str> {
     // Nothing is measured during the command, and the allocator rounds up by as much as a quarter.
     let uncounted = taken / 4;
-    match taken + bytes <= UNCHECKED_BYTES_MAX || account::can_spare(bytes + uncounted) {
+    match taken + bytes <= unchecked_bytes() || account::can_spare(bytes + uncounted) {
         true => Ok(()),
         false => Err(refuse(bytes + uncounted)),
     }

@@ -12,10 +12,12 @@ pub const PREFIXES: [&str; 2] = ["book", "article"];
 pub const TARGET: &str = "ck";
 /// Each element of an array.
 const ITEM: &str = r#"{"item":[1,2.5,null]}"#;
-/// Runs the commands in its arguments, of which each ends with a semicolon. A rejection precedes the first write.
+/// Runs the commands in its arguments, of which each ends with a semicolon. A rejection precedes the first write,
+/// or undoes the script. An index that lacks memory fails only its query.
 const SCRIPT: &str = "local all, words = {}, {} for _, word in ipairs(ARGV) do \
     if word ~= ';' then words[#words + 1] = word else local it = redis.pcall(unpack(words)) \
-    if type(it) == 'table' and it.err and (it.err:find('^OOM') or it.err:find('^NOSPACE')) then return it end \
+    local err = type(it) == 'table' and it.err or '' \
+    if err:find('^OOM') and not err:find('^OOM the index does') or err:find('^NOSPACE') then return it end \
     all[#all + 1] = it words = {} end end return all";
 
 /// What the commands of a group, and the names of its keys and indexes, follow from.

@@ -12,7 +12,7 @@ use super::super::world::troubles::Trouble;
 use super::super::world::{Entrance, World};
 use super::commands::{Command, Form, KEYS, Names, Unit};
 use super::model::{self, Document, Span, State};
-use super::replies::TIMEOUT;
+use super::replies::{NO_MEMORY, TIMEOUT};
 
 const SECOND: u64 = 1_000_000_000;
 /// How long after its cause a loss of keys may show: it may need an election.
@@ -192,7 +192,8 @@ impl Group {
             results.is_empty() && unit.commands.contains(&Command::DropWithKeys);
         self.is_unpredictable |= self.states.len() > STATES_MAX;
         let has_read_all = unit.commands.iter().zip(&results).any(|(command, result)| {
-            matches!(command, Command::Query(query) if query.is_shared()) && result != TIMEOUT
+            let has_failed = result == TIMEOUT || result == NO_MEMORY;
+            matches!(command, Command::Query(query) if query.is_shared()) && !has_failed
         });
         let span = (
             sent_at,
@@ -217,10 +218,14 @@ impl Group {
             self.states = BTreeSet::from([state]);
         } else if ended.outcome != Outcome::Rejected {
             let may_time_out = now - sent_at >= TIMEOUTS_NS[usize::from(is_alone)];
+            let may_lack_memory = self.has_met(world, |it| matches!(it, Trouble::Memory(_)));
             let fits = |at: usize, expected: Vec<String>| {
-                results
-                    .get(at)
-                    .is_none_or(|it| expected.contains(it) || it == TIMEOUT && may_time_out)
+                let may_be_refused = may_lack_memory && ended.unit.commands[at].written() == 0;
+                results.get(at).is_none_or(|it| {
+                    expected.contains(it)
+                        || it == TIMEOUT && may_time_out
+                        || it.contains(NO_MEMORY) && may_be_refused
+                })
             };
             let after = self
                 .states

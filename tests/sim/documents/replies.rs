@@ -7,8 +7,10 @@ use super::model::{EXISTS, NIL, NO_INDEX, NO_KEY};
 
 /// The error of a query that has reached its time limit.
 pub const TIMEOUT: &str = "-timeout";
+/// The error of a read that lacks memory, or whose index does. The other commands of its unit take effect.
+pub const NO_MEMORY: &str = "-oom";
 /// The expected errors, and a word for each.
-const ERRORS: [(&str, &str); 7] = [
+const ERRORS: [(&str, &str); 9] = [
     ("-ERR no such key", NO_KEY),
     (
         "-ERR could not perform this operation on a key that doesn't exist",
@@ -19,6 +21,14 @@ const ERRORS: [(&str, &str); 7] = [
     ("-Index already exists", EXISTS),
     ("-SEARCH_QUERY_BAD Duplicate field in schema - m", EXISTS),
     ("-SEARCH_TIMEOUT Timeout limit was reached", TIMEOUT),
+    (
+        "-OOM the index does not fit into the memory: drop it, delete keys, or add memory",
+        NO_MEMORY,
+    ),
+    (
+        "-OOM the node would exceed the memory of its process: nothing was changed",
+        NO_MEMORY,
+    ),
 ];
 
 /// A document in the reply to a query.

@@ -64,6 +64,12 @@ impl Nemesis {
                 let hits_all = rng.bool();
                 let nodes: Vec<usize> =
                     world.nodes().filter(|&it| hits_all || it == node).collect();
+                if world.plan().has_shortages {
+                    for &node in &nodes {
+                        world.set_spare_bytes(node, Some(1 << rng.u32(..14)));
+                    }
+                    return Some(nodes.into_iter().map(Step::Spare).collect());
+                }
                 nodes.iter().for_each(|&node| world.set_maxmemory(node, 1));
                 return Some(nodes.into_iter().map(Step::Memory).collect());
             }

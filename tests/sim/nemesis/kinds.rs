@@ -31,7 +31,7 @@ pub enum FaultKind {
     DiskFailure,
     /// A disk is full.
     DiskFull,
-    /// One node or all exceed `maxmemory` by far.
+    /// One node or all exceed `maxmemory` by far. In a seed with shortages, their processes can spare little instead.
     MemoryFull,
     /// Some nodes have another election timeout.
     ElectionTimeout,

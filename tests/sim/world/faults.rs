@@ -431,6 +431,13 @@ impl World {
         }
     }
 
+    /// Lets the processes of a node refuse each reservation above so many bytes; `None`: they refuse none.
+    pub fn set_spare_bytes(&mut self, node: usize, bytes: Option<usize>) {
+        self.log_node(node, &format!("spare memory {bytes:?}"));
+        self.note(Trouble::Memory(node), bytes.is_some());
+        self.machine(node).spare_bytes = bytes;
+    }
+
     /// Sets the election timeout of a running node, as if only this one had received the change.
     pub fn set_election_timeout(&mut self, node: usize, ms: u64) {
         self.log_node(node, &format!("election timeout {ms} ms"));

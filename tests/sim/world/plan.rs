@@ -57,6 +57,8 @@ pub struct Plan {
     pub has_tls: bool,
     /// Whether each process reports either its first or the next protocol version, as in a rolling upgrade.
     pub mixes_versions: bool,
+    /// Whether processes run short of memory, and refuse reservations.
+    pub has_shortages: bool,
     /// The version of the protocol between nodes with which they start.
     pub version: u32,
     /// Whether clients send units with keys of several shards.
@@ -96,6 +98,7 @@ impl Plan {
             has_secret: false,
             has_tls: false,
             mixes_versions: false,
+            has_shortages: false,
             version: marline::node::peers::VERSION,
             has_loans: false,
             has_moves: false,

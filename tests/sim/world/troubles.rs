@@ -29,7 +29,7 @@ pub enum Trouble {
     Unreadable,
     /// The disk of a node is full.
     Space(usize),
-    /// A node exceeds `maxmemory`.
+    /// A node exceeds `maxmemory`, or its process can spare little memory.
     Memory(usize),
     /// A node has lost a leadership, or begun to transfer one.
     Deposed(usize),
