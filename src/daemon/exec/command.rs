@@ -16,7 +16,7 @@ use super::call::{self, Call};
 use super::sizes::Limits;
 use super::{blocking, documents, later, migrate, script};
 use crate::features::loans::remote;
-use crate::features::tiering::values;
+use crate::features::tiering::{units, values};
 
 /// Runs a command that is neither on keys nor a script: the server layer passes its handlers.
 pub type Handle = fn(&mut Context<'_, '_, '_>, &'static CommandSpec, Args<'_>) -> Flow;
@@ -153,7 +153,12 @@ pub fn execute_part(
     handle: Handle,
 ) -> Flow {
     ctx.reply.take_lack_of_memory();
-    ctx.run.has_lasting_effect |= has_lasting_effect(spec, step);
+    if has_lasting_effect(spec, step) {
+        if units::end_trial(ctx) {
+            return Flow::Continue;
+        }
+        ctx.run.has_lasting_effect = true;
+    }
     let flow = execute(ctx, spec, args, step, handle);
     if matches!(step, Step::Data(_)) && ctx.abort.is_none() {
         ctx.abort = admit::part_error(ctx).map(Cow::Borrowed);

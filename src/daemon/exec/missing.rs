@@ -5,7 +5,7 @@ use crate::engine::borrowed::Borrowed;
 use crate::engine::keyspace::Keyspace;
 use crate::features::loans::state::Obstacle;
 use crate::features::search::indexes::{IndexName, QueryPatience};
-use crate::store::cold::prefetch::ColdValue;
+use crate::features::tiering::units::MissedValues;
 
 /// The error of a command that lacks something. Its run is undone, so it reaches no client.
 pub const UNDONE: &str = "the unit runs again";
@@ -13,7 +13,7 @@ pub const UNDONE: &str = "the unit runs again";
 /// Why a run is undone, and its unit runs again.
 pub enum Missing {
     /// These cold values.
-    Values(Vec<ColdValue>),
+    Values(MissedValues),
     /// An index that is not ready.
     Index(IndexName),
     /// Memory, which a cache is freeing for it.
@@ -31,8 +31,8 @@ pub struct RunState {
     pub missing: Option<Missing>,
     /// Whether one has done what no undo takes back. The later ones then have to do without waiting.
     pub has_lasting_effect: bool,
-    /// Whether a transaction or script is undone if it lacks a cold value.
-    pub may_await_values: bool,
+    /// The bytes of further cold values for which a transaction or script is undone. At 0 the reactor reads them.
+    pub awaitable_bytes: usize,
     /// What its queries do if their index is not ready.
     pub queries: QueryPatience,
     /// Their lines for `MONITOR`; `None` outside of a run, and without monitors.

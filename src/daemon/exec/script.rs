@@ -16,11 +16,12 @@ use crate::engine::interpreter::Scope;
 use crate::features::loans::access;
 use crate::features::loans::state::Lack;
 use crate::features::search::unready;
+use crate::features::tiering::units;
 use crate::node::Node;
 use crate::node::auth::permit::Permit;
 use crate::node::auth::users::Denied;
 use crate::node::context::{Context, Flow};
-use crate::node::long_script::ScriptTimer;
+use crate::node::long_script::{KILLED, ScriptTimer};
 use crate::node::stats::tally::Tally;
 use crate::order::outcome::Outcome;
 use crate::reactor::id::ConnId;
@@ -59,7 +60,12 @@ pub fn run(ctx: &mut Context<'_, '_, '_>, call: &Call<'_>, execute: Execute<'_>)
     // A transaction that has begun to write is completed.
     let has_written = hold::has_written(ctx);
     // A library keeps its variables, which no undo restores.
-    ctx.run.may_await_values &= !matches!(call.program, Program::Function(_));
+    if matches!(call.program, Program::Function(_)) {
+        if units::end_trial(ctx) {
+            return Flow::Continue;
+        }
+        ctx.run.awaitable_bytes = 0;
+    }
     // Its commands need the whole node.
     let (scripts, errors) = (std::mem::take(&mut ctx.node.scripts), ctx.reply.errors());
     let before = ctx.reply.len();
@@ -122,6 +128,11 @@ pub fn run(ctx: &mut Context<'_, '_, '_>, call: &Call<'_>, execute: Execute<'_>)
         && !ctx.run.is_in_vain(&ctx.node.engine.keyspace)
     {
         reads.report(ctx);
+    }
+    // A trial would run again, so the kill has to replace what it has lacked.
+    if stopped == KILLED && units::is_trial(ctx) {
+        ctx.run.missing = None;
+        ctx.abort = Some(KILLED.into());
     }
     Flow::Continue
 }

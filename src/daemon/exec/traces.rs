@@ -43,6 +43,10 @@ pub(super) fn on_error(ctx: &mut Context<'_, '_, '_>) {
 
 /// Sends a line to a monitor, or holds it while the present run may be undone.
 pub fn add_line(ctx: &mut Context<'_, '_, '_>, monitor: ConnId, line: Vec<u8>) {
+    // The run will be undone, and its next commands may follow from replies that no client gets.
+    if ctx.run.missing.is_some() && ctx.in_script {
+        return;
+    }
     // A line for the client itself is part of its reply, and is discarded with that.
     let is_own = monitor == ctx.conn;
     match &mut ctx.run.monitored {

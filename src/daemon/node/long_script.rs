@@ -30,7 +30,8 @@ const STANDSTILL_CHECKS_MAX: u32 = 100_000;
 /// The error of a script that has reached a limit.
 const TOO_LONG: &str = "ERR the script was stopped because it ran too long: nothing was changed";
 /// The error of a script that was killed.
-const KILLED: &str = "ERR Script killed by user with SCRIPT KILL...";
+/// The error of a script that a client has killed.
+pub const KILLED: &str = "ERR Script killed by user with SCRIPT KILL...";
 
 /// Times one run of a script. Short scripts never reach a check, and read no clock.
 pub struct ScriptTimer<'s> {

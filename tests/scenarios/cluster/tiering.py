@@ -7,7 +7,7 @@ import subprocess
 from support.cluster import Cluster
 from support.copying import tool
 from support.deployment import info, pipeline, transaction
-from support.harness import check, contains, equal, run, scenario
+from support.harness import PROGRAMS, check, contains, equal, run, scenario
 from support.monitoring import scrape
 from support.server import PEERS, REDIS, REDIS_8, Server, eventually, marline_binary
 
@@ -209,3 +209,16 @@ def a_stream_and_a_list_of_ten_times_the_memory_reach_redis_and_return_in_an_rdb
         tool("import", target.address, tmp_path / "dump.rdb")
         check_both(target)
         check_peak(target, maxmemory)
+
+
+@scenario(only_marline=True, seconds=300)
+def other_clients_wait_for_no_read_while_bullmq_lists_promotes_and_cleans_cold_jobs():
+    jobs = 3_000
+    with Server(data="data", options=options(16)) as node:
+        for round_number, step in enumerate(["add", "list", "promote", "clean"]):
+            reads = number(node, "marline_cold_reads")
+            run("node", PROGRAMS / "node/bullmq_cold.mjs", node.port, step, jobs)
+            # Later values displace the jobs.
+            fill(node, 40_000 * (round_number + 1), start=40_000 * round_number)
+            equal(number(node, "marline_cold_blocking_reads"), 0, f"blocking reads of {step}")
+            check(step == "add" or number(node, "marline_cold_reads") - reads > jobs / 2, f"{step} reads hot jobs")

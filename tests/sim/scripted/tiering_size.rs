@@ -15,7 +15,7 @@ use crate::sim::moves;
 const SECOND: Duration = Duration::from_secs(1);
 pub(super) const MAXMEMORY: usize = 300_000;
 /// Their values take ten times the memory.
-const KEYS: usize = 3_000;
+pub(super) const KEYS: usize = 3_000;
 const VALUE_BYTES: usize = 1_000;
 
 pub(super) fn plan(nodes: usize) -> Plan {
@@ -73,7 +73,7 @@ fn set(world: &mut World, numbers: Range<usize>) -> Vec<String> {
     )
 }
 
-fn fill(world: &mut World, numbers: Range<usize>) {
+pub(super) fn fill(world: &mut World, numbers: Range<usize>) {
     assert_eq!(set(world, numbers.clone()), vec!["OK"; numbers.len()]);
 }
 
@@ -101,13 +101,13 @@ fn cold_bytes(world: &World, node: usize) -> usize {
     world.node(node).unwrap().engine.keyspace.cold().bytes
 }
 
-fn is_cold(world: &World, node: usize, key: &str) -> bool {
+pub(super) fn is_cold(world: &World, node: usize, key: &str) -> bool {
     let keyspace = &world.node(node).unwrap().engine.keyspace;
     keyspace.lookup(0, key.as_bytes(), 0).unwrap().is_cold()
 }
 
 /// The first keys whose values are cold on node 1.
-fn cold_keys<const COUNT: usize>(world: &World) -> [usize; COUNT] {
+pub(super) fn cold_keys<const COUNT: usize>(world: &World) -> [usize; COUNT] {
     let mut cold = (0..).filter(|it| is_cold(world, 1, &format!("key{it}")));
     [(); COUNT].map(|()| cold.next().unwrap())
 }
@@ -328,27 +328,6 @@ fn the_leadership_leaves_a_node_whose_reads_hang() {
     let reply = world.wait_for_line(client, 10 * SECOND).unwrap();
     assert_eq!(reply.trim_matches('"'), value(number));
     assert_ne!(world.leader(0), Some(1));
-}
-
-#[test]
-fn a_script_with_undeclared_cold_keys_takes_effect_once_and_its_third_run_blocks() {
-    let mut world = tiered(plan(1), 10 << 20);
-    fill(&mut world, 0..KEYS);
-    world.run_for(SECOND);
-    let keys: [usize; 7] = cold_keys(&world);
-    let source = "local runs = redis.call('INCR', 'runs') for _, it in ipairs(ARGV) do \
-        redis.pcall('APPEND', 'key' .. it, '!') end return runs";
-    for (numbers, runs, blocking) in [(&keys[..2], "1", 0), (&keys[2..], "2", 3)] {
-        let words = String::from_iter(numbers.iter().map(|it| format!(" {it}")));
-        assert_eq!(
-            world.request(1, &format!("EVAL \"{source}\" 0{words}")),
-            runs
-        );
-        assert_eq!(blocking_reads(&mut world), blocking);
-    }
-    for number in keys {
-        assert_eq!(world.request(1, &format!("STRLEN key{number}")), "1001");
-    }
 }
 
 #[test]

@@ -45,8 +45,6 @@ pub struct ColdWait {
     pinned: PinnedValues,
     /// How often it has requested values.
     requests: u32,
-    /// How often a run of it was undone for that.
-    undone_runs: u32,
 }
 
 /// How long the values of a loan are kept for its grant.

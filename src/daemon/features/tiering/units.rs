@@ -1,13 +1,25 @@
-//! Transactions and scripts on [cold values](super::values): they wait for their declared keys, and are undone at
-//! another one. A script does not declare its chunks.
+//! Transactions and scripts on [cold values](super::values). They wait for their declared keys. Of other keys and of
+//! chunks they learn only while they run.
+//!
+//! From the first missing value on, a run is a *trial*: each command that lacks a value is [skipped](skip), and the
+//! unit continues. So one run finds the values of a whole loop, such as that of BullMQ over its jobs. The trial is then
+//! undone, and the unit waits for all these values.
+//!
+//! Invariant: a trial [ends](end_trial) before anything that no undo takes back, and before a read of the disk.
+
+use std::collections::BTreeMap;
 
 use super::needs::{self, Parsed};
 use super::values::{may_wait, missing_bytes, wait};
+use crate::command::data::Command;
 use crate::command::id::CommandId;
 use crate::command::loan::Claim;
 use crate::command::parse;
+use crate::command::spec::flag;
+use crate::disk::values::name::ValueId;
 use crate::engine::keyspace::View;
 use crate::exec::command::Step;
+use crate::exec::missing::{Missing, UNDONE};
 use crate::exec::unit::{Unit, Work};
 use crate::node::Node;
 use crate::node::context::{Context, Flow};
@@ -15,11 +27,17 @@ use crate::store::cold::cache::Presence;
 use crate::store::cold::needs::Need;
 use crate::store::cold::prefetch::ColdValue;
 use crate::store::cold::survey::Survey;
-use crate::store::working;
+use crate::store::database::Store;
+use crate::store::{HashSeed, working};
 use crate::wire::request::Args;
 
-/// How often a transaction or script is undone for values.
-const UNDONE_RUNS_MAX: u32 = 2;
+/// The values that the trials of a unit find may take this part of the spare memory: a write copies its value, and the
+/// replies need memory too. The reactor reads further ones, one after the other.
+const AWAITED_DIVISOR: usize = 4;
+
+/// The values that a trial has lacked, by shard and id. They are read in this order, which is that of their files.
+#[derive(Default)]
+pub struct MissedValues(BTreeMap<(u16, ValueId), ColdValue>);
 
 /// Lets a unit wait for the values of the keys that it declares, unless the process lacks the memory for all of them.
 pub(crate) fn wait_for_declared(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Flow> {
@@ -94,18 +112,66 @@ pub fn fetch(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Option<Flow> {
     }
     let carried = ctx.node.waiting.requests.carried.get(&ctx.requester());
     let earlier = carried.and_then(|it| it.cold.as_ref());
-    // A script that finds one key in each run would otherwise run once for each of them.
-    let has_runs_left = earlier.is_none_or(|it| it.undone_runs < UNDONE_RUNS_MAX);
-    ctx.run.may_await_values = may_wait(ctx) && ctx.can_stall() && has_runs_left;
+    let pinned_bytes = earlier.map_or(0, |it| it.pinned.bytes());
+    if may_wait(ctx) && ctx.can_stall() {
+        let bytes_max = (ctx.node.memory.account.spare_bytes() + pinned_bytes) / AWAITED_DIVISOR;
+        ctx.run.awaitable_bytes = bytes_max.saturating_sub(pinned_bytes);
+    }
     None
 }
 
-/// Lets a unit wait for the values for which its run was undone.
-pub fn wait_for_missed(ctx: &mut Context<'_, '_, '_>, values: Vec<ColdValue>) -> Flow {
-    let flow = wait(ctx, values);
-    let requester = ctx.requester();
-    let carried = ctx.node.waiting.requests.carried.get_mut(&requester);
-    let state = carried.and_then(|it| it.cold.as_mut());
-    state.expect("the request waits").undone_runs += 1;
-    flow
+/// Notes the values that a command of a unit lacks, and replies in its place. The run is a trial from now on.
+pub(super) fn skip(
+    ctx: &mut Context<'_, '_, '_>,
+    parsed: Parsed<'_, '_>,
+    values: Vec<ColdValue>,
+) -> Flow {
+    let run = &mut ctx.run;
+    run.miss(Missing::Values(MissedValues::default()));
+    let mut may_continue = false;
+    if let Some(Missing::Values(MissedValues(missed))) = &mut run.missing {
+        for value in values {
+            let bytes = value.bytes();
+            if missed.insert((value.shard(), value.id()), value).is_none() {
+                run.awaitable_bytes = run.awaitable_bytes.saturating_sub(bytes);
+            }
+        }
+        may_continue = run.awaitable_bytes > 0;
+    }
+    if !may_continue {
+        ctx.abort = Some(UNDONE.into());
+        return ctx.error(UNDONE);
+    }
+    // Scripts expect that a key may be absent, so most of them continue after its reply.
+    match parsed.command {
+        // Such a command would create the key, at any length. Most of them return a count.
+        Command::One(_) if parsed.spec.is(flag::DENYOOM) => ctx.reply.int(0),
+        Command::One(op) => {
+            Store::new(HashSeed(0, 0)).apply(op, ctx.node.engine.at_ms(), &mut ctx.reply);
+        }
+        Command::Many(_) => ctx.reply.nil(),
+    }
+    Flow::Continue
+}
+
+/// Whether the present run has skipped a command.
+#[inline]
+pub fn is_trial(ctx: &Context<'_, '_, '_>) -> bool {
+    matches!(ctx.run.missing, Some(Missing::Values(_)))
+}
+
+/// If the run is a trial, ends it with an error of the present command, and returns true.
+#[inline]
+pub fn end_trial(ctx: &mut Context<'_, '_, '_>) -> bool {
+    let is_trial = is_trial(ctx);
+    if is_trial {
+        ctx.abort = Some(UNDONE.into());
+        ctx.error(UNDONE);
+    }
+    is_trial
+}
+
+/// Lets a unit wait for the values that its trial has lacked.
+pub fn wait_for_missed(ctx: &mut Context<'_, '_, '_>, MissedValues(values): MissedValues) -> Flow {
+    wait(ctx, values.into_values().collect())
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   a command, or the declared keys of a unit ─▶ values are missing ─▶ waits ─▶ runs, with its values pinned
-//!   a later command of a transaction or script ─▶ values are missing ─▶ undone ─▶ waits ─▶ runs again
+//!   a later command of a transaction or script ─▶ values are missing ─▶ trial ─▶ undone ─▶ waits ─▶ runs again
 //!   a unit that cannot wait ─▶ the reactor reads them
 //! ```
 //!
@@ -10,13 +10,13 @@
 //! nothing. A unit without cold values sees no difference.
 
 use super::needs::{self, Parsed};
-use super::spills;
+use super::{spills, units};
 use crate::command::data::Command;
+use crate::command::id::CommandId;
 use crate::command::spec::{CommandSpec, Keys, flag};
 use crate::command::{parse, resolve};
 use crate::engine::keyspace::View;
 use crate::exec::account;
-use crate::exec::missing::{Missing, UNDONE};
 use crate::features::tiering::Tiering;
 use crate::machine::allocator;
 use crate::node::clients::message::Message;
@@ -34,8 +34,9 @@ use crate::store::cold::survey::Survey;
 use crate::store::working;
 use crate::wire::request::{Args, Limits, Parser, Progress};
 
-/// How often a request waits for values. Other clients may replace them meanwhile.
-const REQUESTS_MAX: u32 = 8;
+/// How often a request waits for values. Other clients may replace them meanwhile, and a script that finds one key in
+/// each run would otherwise run once for each of them.
+const REQUESTS_MAX: u32 = 16;
 /// Later requests of a pipeline whose values are read together with those of the first, and their bytes.
 const AHEAD_REQUESTS_MAX: usize = 256;
 const AHEAD_BYTES_MAX: usize = 256 << 10;
@@ -107,9 +108,7 @@ fn obtain(ctx: &mut Context<'_, '_, '_>, parsed: Parsed<'_, '_>, survey: Survey)
     } else if is_missing && may_wait(ctx) {
         Some(wait(ctx, survey.values))
     } else if is_missing && may_undo(ctx) {
-        ctx.run.miss(Missing::Values(survey.values));
-        ctx.abort = Some(UNDONE.into());
-        Some(ctx.error(UNDONE))
+        Some(units::skip(ctx, parsed, survey.values))
     } else if is_missing || survey.is_partial {
         read_blocking(ctx, parsed)
     } else {
@@ -121,6 +120,9 @@ fn obtain(ctx: &mut Context<'_, '_, '_>, parsed: Parsed<'_, '_>, survey: Survey)
 
 /// Reads the values of a command while the reactor waits. Returns its flow if it fails.
 fn read_blocking(ctx: &mut Context<'_, '_, '_>, parsed: Parsed<'_, '_>) -> Option<Flow> {
+    if units::end_trial(ctx) {
+        return Some(Flow::Continue);
+    }
     let db = ctx.db;
     let view = ctx.scope.view;
     let node = &mut *ctx.node;
@@ -190,7 +192,7 @@ pub(super) fn may_wait(ctx: &Context<'_, '_, '_>) -> bool {
 /// Whether the present transaction or script can be undone, and wait.
 fn may_undo(ctx: &Context<'_, '_, '_>) -> bool {
     ctx.in_transaction
-        && ctx.run.may_await_values
+        && ctx.run.awaitable_bytes > 0
         && !ctx.run.has_lasting_effect
         && ctx.node.engine.keyspace.borrowed().is_none()
 }
@@ -245,7 +247,12 @@ pub(crate) fn wake(waiting: &mut Waiting, tiering: &mut Tiering, net: &mut Net<'
 
 /// Begins to read the values of a command that waits behind another one. Returns false if enough are being read.
 /// Whether the command is valid or allowed is decided when it runs.
-pub fn prefetch(node: &mut Node, db: u8, args: Args<'_>) -> bool {
+pub fn prefetch(node: &mut Node, db: u8, mut args: Args<'_>) -> bool {
+    let is_numbered = |it: &CommandSpec| it.id == CommandId::ReplOnce && it.takes(args.len());
+    if resolve::command(args).is_some_and(is_numbered) {
+        // A balancer sends each write after `REPL ONCE attempt number`.
+        args = args.skip(4);
+    }
     let spec = resolve::command(args).filter(|it| it.keys != Keys::NONE && it.takes(args.len()));
     let parsed = spec.and_then(|it| Some((it, parse::data(it, args, node.engine.time(), db)?)));
     let Some((spec, Ok(command))) = parsed else {

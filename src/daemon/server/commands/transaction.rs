@@ -42,7 +42,10 @@ pub fn watch(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
 
 /// UNWATCH.
 pub fn unwatch(ctx: &mut Context<'_, '_, '_>, _: Args<'_>) -> Flow {
-    end_watches(ctx);
+    // EXEC ends them. Until then its transaction may be undone, and has to check them again in its next run.
+    if !ctx.in_transaction {
+        end_watches(ctx);
+    }
     ctx.reply.ok();
     Flow::Continue
 }

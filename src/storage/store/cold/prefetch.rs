@@ -67,6 +67,11 @@ impl ColdValue {
         self.stub.id
     }
 
+    /// The number of its shard.
+    pub fn shard(&self) -> u16 {
+        self.cache.files().shard()
+    }
+
     pub(super) fn is_same(&self, other: &ColdValue) -> bool {
         self.stub.id == other.stub.id && Arc::ptr_eq(&self.cache, &other.cache)
     }
@@ -135,6 +140,11 @@ impl PinnedValues {
             value.insert(value.read());
         }
         value.presence() == Presence::Cached
+    }
+
+    /// About the memory of its values.
+    pub fn bytes(&self) -> usize {
+        self.values.iter().map(ColdValue::bytes).sum()
     }
 
     /// Whether the reads of all values have ended.
