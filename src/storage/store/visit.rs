@@ -344,9 +344,10 @@ impl<'d, 'k> Visit<'d, 'k> {
         if collection.encoding == Encoding::HashFlatExpiring {
             self.remove_expired(&mut collection);
         }
-        let was_long = collection.has_hot_middle();
+        let former_middle = collection.hot_middle();
         let result = change(&mut collection);
-        let has_become_long = !was_long && collection.has_hot_middle();
+        // A key that reads have loaded is listed again when it has doubled at most.
+        let has_become_long = collection.hot_middle() > former_middle;
         let encoding = collection.encoding;
         self.end_edit(collection, place, (expire_at_ms, access));
         if let Some(place) = place.filter(|_| has_become_long) {

@@ -198,6 +198,46 @@ fn long_keys_keep_a_fiftieth_of_their_memory_and_commands_read_only_their_chunks
 }
 
 #[test]
+fn a_list_that_is_read_twice_returns_to_the_memory_and_is_then_spilled_by_its_use() {
+    let elements = Vec::from_iter((0..400).map(|it| format!("RPUSH list {it:01000}")));
+    let (mut keyspace, mut background) = cold_keyspace(&elements);
+    let read = |keyspace: &mut Keyspace, at_ms| {
+        run(
+            keyspace,
+            &(0, "LRANGE list 0 -1".into()),
+            at_ms,
+            View::Latest,
+        )
+    };
+    let expected = read(&mut keyspace, AT_MS);
+    run(&mut keyspace, &(0, "LLEN list".into()), AT_MS, View::Latest);
+    assert!(keyspace.cold().chunks > 10);
+    assert_eq!(read(&mut keyspace, AT_MS), expected);
+    assert_eq!(keyspace.cold().chunks, 0);
+
+    for number in 0..300 {
+        run(
+            &mut keyspace,
+            &(0, format!("SET k{number} {number:01000}")),
+            AT_MS,
+            View::Latest,
+        );
+    }
+    commit(&mut keyspace);
+    let later_ms = AT_MS + 60_000;
+    assert_eq!(read(&mut keyspace, later_ms), expected);
+    (0..2).for_each(|_| background.spill(&mut keyspace, later_ms));
+    assert!(keyspace.cold().keys > 50 && keyspace.cold().chunks == 0);
+
+    // Once it has grown, its middle goes first again.
+    for line in &elements {
+        run(&mut keyspace, &(0, line.clone()), later_ms, View::Latest);
+    }
+    (0..2).for_each(|_| background.spill(&mut keyspace, later_ms));
+    assert!(keyspace.cold().chunks > 20);
+}
+
+#[test]
 fn the_middle_of_a_long_key_is_spilled_first_even_while_it_is_written() {
     let (mut keyspace, mut background) = (Keyspace::new(1, SEED), Background::new(1));
     let strings = (0..1_000).map(|it| format!("SET k{it} {it:01000}"));

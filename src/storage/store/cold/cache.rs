@@ -235,7 +235,21 @@ impl ValueCache {
         Some(value.duplicate())
     }
 
-    /// The records of a cached chunk, without a copy. No read loads a chunk, so this one is not noted.
+    /// Whether so many bytes of values fit.
+    pub(in crate::store) fn can_hold(&self, bytes: usize) -> bool {
+        bytes <= self.state().bytes_max
+    }
+
+    /// Notes that a command has read a chunk. Returns true if that is its second read, and loads it.
+    pub(in crate::store) fn note_chunk_read(&self, chunk: &Chunk) -> bool {
+        let id = chunk.stub.id;
+        let loads = self.loads_at_read(id) && self.presence(id) == Presence::Cached;
+        let state = &mut *self.state();
+        state.read_ids.add(id, chunk.bytes(), state.bytes_max);
+        loads
+    }
+
+    /// The records of a cached chunk, without a copy. This is not noted as a read.
     pub(super) fn records(&self, id: ValueId) -> Option<Tree> {
         match &self.state().slots.get(&id)?.content {
             Content::Value(value) => Some(records_of(value)),

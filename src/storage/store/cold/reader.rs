@@ -5,6 +5,7 @@
 //! turn retains the chunks that are read.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::cache::ValueCache;
@@ -86,6 +87,12 @@ impl ColdReader {
             }
             Long::Large(clone)
         })
+    }
+
+    /// The chunks that were read since the last [`release`](Self::release).
+    pub(in crate::store) fn read_chunks(&self) -> BTreeSet<ValueId> {
+        let collections = self.clones.values().filter_map(Long::large);
+        collections.flat_map(|it| it.items.read_ids()).collect()
     }
 
     /// Frees the clones of collections. While they share its nodes, a collection is copied to change, and is not freed.

@@ -69,6 +69,12 @@ impl<T> Retained<T> {
         slots.at(position).get_or_init(read)
     }
 
+    /// Its values.
+    pub(in crate::store) fn values(&self) -> impl Iterator<Item = &T> {
+        let groups = std::iter::successors(self.slots.get(), |it| it.next.get());
+        groups.flat_map(|it| &it.group).map_while(OnceLock::get)
+    }
+
     /// Frees all values. Returns whether there were any.
     #[inline]
     pub(in crate::store) fn clear(&mut self) -> bool {

@@ -453,10 +453,15 @@ impl Collection {
         }
     }
 
-    /// Whether it is a list or a stream with elements that are spilled before other values.
+    /// If it is a list or a stream with elements that are spilled before other values: the binary logarithm of its
+    /// bytes in memory.
     #[inline]
-    pub(in crate::store) fn has_hot_middle(&self) -> bool {
-        matches!(&self.items, Sequence::Tree(tree) if chunk::has_hot_middle(self.encoding, tree.hot_bytes()))
+    pub(in crate::store) fn hot_middle(&self) -> Option<u32> {
+        let Sequence::Tree(tree) = &self.items else {
+            return None;
+        };
+        let bytes = tree.hot_bytes();
+        chunk::has_hot_middle(self.encoding, bytes).then(|| bytes.ilog2())
     }
 
     fn make_large(&mut self) {

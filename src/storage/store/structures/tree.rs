@@ -19,7 +19,7 @@
 
 use std::any::Any;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use prefetch_index::prefetch_index;
 
@@ -27,6 +27,7 @@ use super::cursor::{Cursor, LEVEL_BITS};
 use super::leaf::Leaf;
 use super::records::{self, LEAF_BYTES_MAX, Parts, Records};
 use crate::command::op::Encoding;
+use crate::disk::values::name::ValueId;
 use crate::machine::account;
 use crate::pulse;
 use crate::store::cold::chunk::{CHUNK_MEMORY_BYTES, Chunk};
@@ -102,6 +103,8 @@ struct Chunks {
     bypasses_cache: bool,
     /// The chunks from which records are borrowed.
     retained: Retained<Tree>,
+    /// The chunks that the present operation has read.
+    read_ids: Mutex<Vec<ValueId>>,
 }
 
 /// What the changes of one operation have replaced in a tree.

@@ -1,7 +1,12 @@
 //! Loads a [cold](crate::store::cold) value into its entry. That is no write: it has no undo record and no event.
 
+use std::collections::BTreeSet;
+
 use super::Visit;
+use crate::disk::values::name::ValueId;
 use crate::store::cold::stub::Stub;
+use crate::store::memory::entry::Head;
+use crate::store::stored_key::StoredKey;
 use crate::store::structures::table::Item;
 
 impl Visit<'_, '_> {
@@ -31,12 +36,55 @@ impl Visit<'_, '_> {
         let Some(reader) = &mut self.dict.cold else {
             return;
         };
-        if let Some(id) = reader.release()
-            && counts_as_use
-        {
+        let chunks = reader.read_chunks();
+        let reread = reader.release();
+        if !counts_as_use {
+            return;
+        }
+        if let Some(id) = reread {
             self.resume();
             self.load_if(false, |stub| stub.id == id);
         }
+        if !chunks.is_empty() {
+            self.resume();
+            self.load_reread_chunks(&chunks);
+        }
+    }
+
+    /// Loads those of the chunks with these ids that were read for the second time.
+    #[inline(never)]
+    fn load_reread_chunks(&mut self, ids: &BTreeSet<ValueId>) {
+        let (Some(at), Some(large)) = (self.at, self.stored().and_then(StoredKey::chunked)) else {
+            return;
+        };
+        let cache = self.dict.cold_reader().cache();
+        // Two consumers of a long backlog would otherwise displace all other values.
+        if !cache.can_hold(large.items.bytes()) {
+            return;
+        }
+        let mut positions = Vec::new();
+        for span in large.items.spans(0..large.items.len(), false) {
+            if let Some(chunk) = span.chunk
+                && ids.contains(&chunk.stub.id)
+                && cache.note_chunk_read(chunk)
+            {
+                positions.push(span.positions.start);
+            }
+        }
+        if positions.is_empty() {
+            return;
+        }
+        self.dict.preserve(self.place, Some(at));
+        let heap = self.dict.heap_mut();
+        let place = Head::read(heap.get(at)).outside();
+        let place = place.expect("a tree is outside of the pages");
+        let mut large = heap.take_large(place);
+        for position in positions {
+            large.items.load(position);
+        }
+        heap.give_large(place, large);
+        // Its middle is in use, so it is not spilled before other values.
+        heap.unlist_long(place);
     }
 
     fn stub(&self) -> Option<Stub> {

@@ -1,7 +1,7 @@
 //! The cold parts of a tree: a [`Chunk`] takes the place of adjacent leaves.
 //!
 //! ```text
-//!   leaves ── a spill ──▶ chunk ── a change between its first and its last record ──▶ leaves
+//!   leaves ── a spill ──▶ chunk ── a change between its first and its last record, or a second read ──▶ leaves
 //!                           └─ a read: the tree retains its records
 //! ```
 //!
@@ -12,10 +12,11 @@
 //! `is_cold` has no leaf below it.
 
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::{CHILDREN_MAX, Child, ChunkSource, Chunks, Node, Tree, child_with, end_edit, noted};
 use crate::command::op::Encoding;
+use crate::disk::values::name::ValueId;
 use crate::store::cold::chunk::Chunk;
 use crate::store::cold::retained::Retained;
 use crate::store::cold::stub::ColdSize;
@@ -28,13 +29,19 @@ impl Clone for Chunks {
             source: Arc::clone(&self.source),
             bypasses_cache: false,
             retained: Retained::default(),
+            read_ids: Mutex::default(),
             ..*self
         }
     }
 }
 
 impl Chunks {
+    fn read_ids(&self) -> MutexGuard<'_, Vec<ValueId>> {
+        self.read_ids.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn fetch(&self, chunk: &Chunk) -> Tree {
+        self.read_ids().push(chunk.stub.id);
         (self.source).fetch(chunk, self.encoding, self.bypasses_cache)
     }
 
@@ -90,7 +97,15 @@ impl Tree {
     pub(in crate::store) fn release(&mut self) {
         if let Some(chunks) = &mut self.chunks {
             chunks.retained.clear();
+            chunks.read_ids = Mutex::default();
         }
+    }
+
+    /// The ids of the chunks that it has read since the last [`release`](Self::release).
+    pub(in crate::store) fn read_ids(&self) -> Vec<ValueId> {
+        self.chunks
+            .as_ref()
+            .map_or(Vec::new(), |it| it.read_ids().clone())
     }
 
     /// The source of its chunks, and the encoding of their values.
@@ -212,6 +227,7 @@ impl Tree {
                 bytes: 0,
                 bypasses_cache: false,
                 retained: Retained::default(),
+                read_ids: Mutex::default(),
             })
         });
         replaced.iter().for_each(|it| chunks.subtract(it));
@@ -233,7 +249,7 @@ impl Tree {
 
     /// Replaces the chunk with record number `index` by leaves, if that is cold.
     #[cold]
-    pub(super) fn load(&mut self, index: usize) {
+    pub(in crate::store) fn load(&mut self, index: usize) {
         let span = self.span_at(index);
         let (positions, Some(chunk)) = (span.positions, span.chunk.cloned()) else {
             return;
