@@ -11,6 +11,7 @@
 
 use std::io;
 
+use super::tiers::Tier;
 use super::tiers::searches::{Exhausted, Searched};
 use super::{Engine, Event, Thread};
 use crate::directory::files::Files;
@@ -69,14 +70,41 @@ impl<T: Default + 'static> Engine<T> {
         needed.saturating_sub(self.history.bytes + self.backlog_bytes())
     }
 
-    fn has_spill_space(&self) -> bool {
+    /// Compares the free space with what a spill needs. Returns whether it suffices.
+    fn measure_spill_space(&mut self) -> bool {
         let free = self.snapshots.files().and_then(|it| it.disk.free_bytes());
-        free.is_none_or(|it| it >= self.spill_space_bytes())
+        let (free, needed) = (free.unwrap_or(u64::MAX), self.spill_space_bytes());
+        self.spills.has_reserve = free >= needed / 2;
+        free >= needed
+    }
+
+    /// Whether values are spilled although the disk lacks the space, in place of those that writes have loaded. `HDEL`
+    /// loads its hash, so the node would otherwise fill its memory, and need ever more space for its next snapshot. The
+    /// former copies of those values are dead, and compaction returns their space.
+    fn may_spill_reloaded(&self) -> bool {
+        self.spills.reloaded_bytes > 0 && self.spills.has_reserve && !self.log.is_full()
+    }
+
+    /// Whether the disk lets spills continue, now or after the snapshots and the compaction that are in progress.
+    pub fn expects_spill_space(&self) -> bool {
+        if !self.lacks_spill_space() || self.may_spill_reloaded() {
+            return true;
+        }
+        let frees_space = |it: &Tier| it.deleted_since.is_some() || it.has_work();
+        let is_freeing = self.snapshots.is_busy()
+            || self.tiering.is_compacting
+            || self.tiering.tiers.values().any(frees_space);
+        // While the log is full, snapshots may fail again and again.
+        self.spills.reloaded_bytes > 0 && is_freeing && !self.log.is_full()
     }
 
     /// Begins a spill of so many bytes unless one is running, or continues its search. Returns true if that has to
     /// go on in the next turn.
     pub fn spill(&mut self, bytes: usize) -> bool {
+        if self.spills.lacks_space {
+            // That counts the loads of this turn.
+            self.configure_caches();
+        }
         for (&shard, searched) in &mut self.spills.searched {
             if let Some(it) = &mut searched.exhausted
                 && shard < self.keyspace.count()
@@ -111,7 +139,10 @@ impl<T: Default + 'static> Engine<T> {
 
     /// At every tick: lets spills continue if they have space again.
     pub(super) fn check_spill_space(&mut self) {
-        self.spills.lacks_space = self.spills.lacks_space && !self.has_spill_space();
+        if self.spills.lacks_space && self.measure_spill_space() {
+            self.spills.lacks_space = false;
+            self.spills.reloaded_bytes = 0;
+        }
     }
 
     /// Whether a shard has a store, and no [load](super::received) writes its value files.
@@ -127,10 +158,11 @@ impl<T: Default + 'static> Engine<T> {
             && !is_loaded
     }
 
-    fn begin_search(&mut self, bytes: usize) -> Option<(u16, SpillSearch)> {
+    fn begin_search(&mut self, mut bytes: usize) -> Option<(u16, SpillSearch)> {
         let now = self.clock.now;
         // On a full disk, snapshots need the space that the ballast has left.
-        let may_write = !self.lacks_spill_space() && self.tiering.paused_until <= now;
+        let has_space = !self.lacks_spill_space() || self.may_spill_reloaded();
+        let may_write = has_space && self.tiering.paused_until <= now;
         if bytes == 0 || self.spills.writing.is_some() || !may_write || self.is_loading() {
             return None;
         }
@@ -143,8 +175,17 @@ impl<T: Default + 'static> Engine<T> {
         };
         let due = (0..self.keyspace.count()).filter(is_due);
         let shard = due.min_by_key(|&it| searched(it).map_or(0, |it| it.used_ms))?;
-        self.spills.lacks_space = !self.has_spill_space();
-        (!self.spills.lacks_space).then(|| (shard, SpillSearch::new(bytes)))
+        self.spills.lacks_space = !self.measure_spill_space();
+        if !self.spills.lacks_space {
+            self.spills.reloaded_bytes = 0;
+        } else if self.may_spill_reloaded() {
+            bytes = bytes.min(self.spills.reloaded_bytes);
+        } else {
+            return None;
+        }
+        let mut search = SpillSearch::new(bytes);
+        search.leaves_expiring_hashes = self.spills.leaves_expiring_hashes;
+        Some((shard, search))
     }
 
     fn end_search(&mut self, shard: u16, search: SpillSearch) {
@@ -205,7 +246,9 @@ impl<T: Default + 'static> Engine<T> {
         if self.keyspace.is_absent(shard) {
             return tier.leftovers.push(file.name.text());
         }
-        tier.expected_bytes += file.value_bytes as usize;
+        let bytes = file.value_bytes as usize;
+        self.spills.reloaded_bytes = self.spills.reloaded_bytes.saturating_sub(bytes);
+        tier.expected_bytes += bytes;
         tier.values.add_spill(file);
         let store = self.keyspace.shard_mut(shard).store_mut();
         let count = store.finish_spill(&spill, &tier.values);

@@ -86,6 +86,9 @@ impl<T: Default + 'static> Engine<T> {
                 tiering.counts.loaded += counts.loads;
                 self.cold_reads.count += counts.document_reads;
                 tiering.replayed_bytes += counts.replayed_bytes;
+                if self.spills.lacks_space {
+                    self.spills.reloaded_bytes += counts.written_bytes;
+                }
             }
         }
     }

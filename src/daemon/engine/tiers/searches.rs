@@ -38,6 +38,12 @@ pub(in crate::engine) struct Spills {
     pub(in crate::engine) writing: Option<u16>,
     /// Whether the last spill that was due would have taken the space of the next snapshots.
     pub(in crate::engine) lacks_space: bool,
+    /// The bytes of the values that writes have loaded since then, and that no spill has made up for.
+    pub(in crate::engine) reloaded_bytes: usize,
+    /// Whether half of that space was free at the last check.
+    pub(in crate::engine) has_reserve: bool,
+    /// Whether hashes with expiring fields stay in memory, because this node may still be downgraded.
+    pub(in crate::engine) leaves_expiring_hashes: bool,
     /// `None` without tiering.
     pub(in crate::engine) apply_limit: Option<ApplyLimit>,
     /// The shards whose next entry waits because of that limit.

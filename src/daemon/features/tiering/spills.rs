@@ -113,5 +113,5 @@ fn lacking_bytes(node: &Node) -> usize {
 /// Whether writes that need memory wait until values are spilled. On a full disk they are rejected instead.
 #[inline]
 pub fn is_behind(node: &Node) -> bool {
-    node.needs_spills() && !node.engine.lacks_spill_space()
+    node.needs_spills() && node.engine.expects_spill_space()
 }

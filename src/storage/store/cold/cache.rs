@@ -62,6 +62,8 @@ pub struct Counts {
     pub loads: u64,
     /// The bytes that a replay of the log would read for the loads of writes.
     pub replayed_bytes: u64,
+    /// The length of the values of those loads.
+    pub written_bytes: usize,
 }
 
 #[derive(Default)]
@@ -181,6 +183,7 @@ impl ValueCache {
         counts.loads += 1;
         if is_for_write {
             counts.replayed_bytes += len.max(LOADED_BYTES_MIN) as u64;
+            counts.written_bytes += len;
         }
     }
 
