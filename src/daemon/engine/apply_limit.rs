@@ -148,6 +148,7 @@ impl<T: Default + 'static> Engine<T> {
         };
         let slack_bytes = self.spills.apply_limit.map_or(0, |it| it.slack_bytes);
         let lacks_space = self.lacks_spill_space();
+        let leaves_expiring_hashes = self.spills.leaves_expiring_hashes;
         let had_failed = growth.error.is_some();
         let tiering = &mut self.tiering;
         self.keyspace
@@ -165,6 +166,7 @@ impl<T: Default + 'static> Engine<T> {
                 {
                     let tier = tiering.tier(number);
                     let mut spills = LoadSpills::beside(files.clone(), 0, Arc::clone(&tier.values));
+                    spills.leaves_expiring_hashes = leaves_expiring_hashes;
                     growth.relieve(&mut spills, store, at_ms);
                     tier.expected_bytes += spills.value_bytes;
                     tiering.counts.spilled += spills.values as u64;

@@ -41,6 +41,7 @@ use crate::shard::recovery::Recovery;
 use crate::shard::state::NO_REPLICA;
 use crate::shared::Shared;
 use crate::slot;
+use crate::store::cold::due_hashes::Pin;
 use crate::store::database::DeferredFree;
 use crate::store::memory::prefetch::Step;
 use crate::store::stored_key::StoredKey;
@@ -687,7 +688,7 @@ impl Keyspace {
     }
 
     /// Removes expired keys and fields of the next shard, from at most `tables_max` small tables.
-    pub fn sweep(&mut self, at_ms: u64, tables_max: usize, changes: &mut KeyChanges) {
+    pub fn sweep(&mut self, at_ms: u64, tables_max: usize, changes: &mut KeyChanges, pin: Pin<'_>) {
         let next = (self.sweep.next + 1) % self.shards.len();
         let index = std::mem::replace(&mut self.sweep.next, next);
         let shard = &mut self.shards[index];
@@ -702,5 +703,6 @@ impl Keyspace {
         });
         changes.end_fields(shard, first);
         changes.recording = recording;
+        shard.store_mut().request_due_hashes(pin);
     }
 }

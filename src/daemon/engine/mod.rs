@@ -70,6 +70,7 @@ use crate::shard::recovery::Recovery;
 use crate::shard::section::{Base, RecordBuffer, RecordData};
 use crate::shard::state::Clocks;
 use crate::store::HashSeed;
+use crate::store::cold::prefetch::{ColdValue, PinnedValues};
 use crate::testing::failpoint::{self, Point};
 
 use batches::{Batch, Batches, Outcome};
@@ -488,8 +489,20 @@ impl<T: Default + 'static> Engine<T> {
         // While data are loaded, entries at the end of the log may concern keys that were alive at that time.
         if !self.is_loading() {
             let at_ms = self.clock.at_ms;
+            let bytes_max = self.tiering.cache_bytes / usize::from(self.keyspace.count());
+            let mut bytes = 0;
+            let reads = &mut self.cold_reads;
+            let pin = &mut |value: ColdValue, pinned: &mut PinnedValues| {
+                // The first value may exceed the share of its shard.
+                let has_room = bytes <= bytes_max;
+                bytes += value.bytes();
+                if has_room {
+                    reads.pin(value, pinned);
+                }
+                has_room
+            };
             self.keyspace
-                .sweep(at_ms, SWEEP_TABLES_MAX, &mut self.changes);
+                .sweep(at_ms, SWEEP_TABLES_MAX, &mut self.changes, pin);
         }
     }
 

@@ -92,7 +92,8 @@ impl<T: Default + 'static> Engine<T> {
         let bytes_max = share.max(taken.fold(hot_bytes_max, usize::saturating_sub));
         let tier = self.tiering.tier(shard);
         tier.is_loaded = true;
-        let spills = LoadSpills::beside(files.clone(), bytes_max, Arc::clone(&tier.values));
+        let mut spills = LoadSpills::beside(files.clone(), bytes_max, Arc::clone(&tier.values));
+        spills.leaves_expiring_hashes = self.spills.leaves_expiring_hashes;
         Some((spills, tier.values.begin_reader()))
     }
 

@@ -386,9 +386,11 @@ impl<T: Default + 'static> Engine<T> {
         // Values that were cold before the stop may be in the log, also if `tiering-size` is 0 by now.
         let may_spill = has_values || loading.options.has_tiering;
         let bytes_max = loading.options.hot_bytes_max.filter(|_| may_spill);
+        let upgraded_version = loading.options.upgraded_version;
         loading.spilling = bytes_max.map(|bytes_max| Spilling {
             bytes_max,
             history_ms: has_history.then_some(self.clock.at_ms),
+            leaves_expiring_hashes: map.as_ref().is_some_and(|it| it.version < upgraded_version),
             shards: BTreeSet::new(),
         });
         let snapshot_bytes = snapshots.values().map(|it| it.bytes).sum();

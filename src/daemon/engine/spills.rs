@@ -129,6 +129,11 @@ impl<T: Default + 'static> Engine<T> {
         self.spills.writing.is_none()
     }
 
+    /// Sets whether all members have this release. Until then, spills write nothing that the last one cannot read.
+    pub fn set_upgraded(&mut self, is_upgraded: bool) {
+        self.spills.leaves_expiring_hashes = !is_upgraded;
+    }
+
     /// In tests with [`Size::ColdTurns`]: spills all that can be, while the reactor waits.
     pub fn spill_all_for_tests(&mut self) {
         if has_cold_turns() {

@@ -55,6 +55,8 @@ pub struct LoadOptions {
     pub tracking: Option<Tracking>,
     /// The memory of the keys above which values are spilled, if there are or may be cold ones.
     pub hot_bytes_max: Option<usize>,
+    /// The version that a cluster map has once all members have this release.
+    pub upgraded_version: u32,
     /// Whether `tiering-size` is set.
     pub has_tiering: bool,
 }
@@ -121,6 +123,8 @@ pub(super) struct Spilling {
     pub(super) bytes_max: usize,
     /// The time with which removed files enter the history, if there is one.
     pub(super) history_ms: Option<u64>,
+    /// Whether the stored map has a member of the last release.
+    pub(super) leaves_expiring_hashes: bool,
     /// The shards whose snapshots were loaded with spills.
     pub(super) shards: BTreeSet<u16>,
 }
@@ -129,7 +133,9 @@ impl Spilling {
     /// The spills for shards that have this part of the memory.
     pub(super) fn of_part(&self, files: &Files, part: u64, of: u64) -> LoadSpills {
         let bytes_max = self.bytes_max as u128 * u128::from(part) / u128::from(of.max(1));
-        LoadSpills::new(files.clone(), bytes_max as usize, self.history_ms)
+        let mut spills = LoadSpills::new(files.clone(), bytes_max as usize, self.history_ms);
+        spills.leaves_expiring_hashes = self.leaves_expiring_hashes;
+        spills
     }
 
     /// The spills for the replay of the log.

@@ -456,6 +456,7 @@ impl Node {
             sync: options.sync,
             tracking: self.config.needed_tracking(),
             hot_bytes_max: self.config.hot_bytes_max(),
+            upgraded_version: peers::VERSION,
             has_tiering: self.config.has_tiering(),
         };
         self.engine.load(files, load, now);

@@ -46,10 +46,19 @@ pub trait Document: Send + Sync {
     fn root(&self) -> Option<Value<'_>>;
 }
 
+/// Identifies the fields of a cold document within its shard.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ColdId {
+    /// The id of its value.
+    pub value: u64,
+    /// The fields that have expired at this time are absent.
+    pub at_ms: u64,
+}
+
 /// The value of a [cold](super::cold) document.
 pub trait Cold {
-    /// Documents of one shard with the same id have the same value.
-    fn id(&self) -> u64;
+    /// Documents with the same id have the same fields.
+    fn id(&self) -> ColdId;
 
     /// The document with its value. Blocks on the disk.
     ///

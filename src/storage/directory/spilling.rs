@@ -39,6 +39,8 @@ pub struct LoadSpills {
     given: Option<Arc<ValueFiles>>,
     /// The bytes of the keys at which the next attempt is due.
     due_bytes: usize,
+    /// See [`SpillSearch::leaves_expiring_hashes`].
+    pub leaves_expiring_hashes: bool,
     /// By shard: the bytes of memory that spills have freed.
     pub freed: BTreeMap<u16, usize>,
     /// The values and chunks that it has replaced by stubs.
@@ -127,6 +129,7 @@ impl LoadSpills {
             history_ms,
             given: None,
             due_bytes: bytes_max,
+            leaves_expiring_hashes: false,
             freed: BTreeMap::new(),
             values: 0,
             value_bytes: 0,
@@ -216,6 +219,7 @@ impl LoadSpills {
     ) -> io::Result<bool> {
         let mut search = SpillSearch::new(bytes);
         search.takes_ties = true;
+        search.leaves_expiring_hashes = self.leaves_expiring_hashes;
         let search = store.search_spill(search, at_ms);
         let is_fruitful = search.is_fruitful();
         let Some(mut spill) = search.into_spill() else {

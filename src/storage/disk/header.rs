@@ -21,7 +21,9 @@ pub const HEADER_BYTES: usize = 64;
 /// of operations. Any addition that an earlier release cannot read raises it;
 /// `tests/rust/releases/formats.rs` checks that.
 /// docs/internals/file-formats.md lists what each version adds.
-pub const VERSION: u16 = 12;
+pub const VERSION: u16 = 13;
+/// The version of snapshots with stubs of hashes whose fields expire. They never leave their node.
+pub const FIELD_TIMES_FORMAT: u16 = 13;
 /// The version of snapshots with chunks of lists and streams. They never leave their node.
 pub const CHUNKS_FORMAT: u16 = 12;
 /// The version of value files, and of snapshots with stubs. Such files never leave their node.

@@ -17,6 +17,7 @@ use super::cold::survey::Survey;
 use super::databases::Databases;
 use super::moving::pieces::Item;
 use super::structures::table;
+use super::types::field_expiry::FieldTimes;
 use crate::command::codec::Encoded;
 use crate::command::encode::Change;
 use crate::command::loan::Record;
@@ -120,7 +121,9 @@ impl Databases {
     fn lose_value(&mut self, op: &Op<'_>, stub: Stub) {
         let mut visit = self.get_mut(op.db).visit(op.key, Stamp::committed(0));
         let stored = visit.stored().expect("the survey has found the key");
-        let (value, encoding) = (stub.encode_for(stored), stored.encoding);
+        // As with the expiry of the key below, the operation may have changed that of a field.
+        let value = stub.encode_for(stored, FieldTimes::NEVER);
+        let encoding = stored.encoding;
         visit.store(&table::Item {
             key: op.key,
             value: &value,

@@ -13,6 +13,7 @@ use crate::pulse;
 use crate::shared::Shared;
 use crate::wire::reply::Reply;
 
+use super::cold::due_hashes::DueHashes;
 use super::memory::long::Long;
 use super::memory::usage::{Tracking, Usage};
 use super::snapshot::{Budget, Snapshot};
@@ -35,6 +36,8 @@ pub struct Store {
     pub(super) dict: Dict,
     /// The table with which the next sweep begins.
     pub(super) sweep_next: u32,
+    /// The cold hashes whose values a sweep waits for.
+    pub(super) due_hashes: DueHashes,
     /// The table that the search for a spill has examined last.
     pub(super) searched_table: u32,
     /// The place of the long list or stream with which it continues.
@@ -116,6 +119,7 @@ impl Store {
         Store {
             dict: Dict::new(seed),
             sweep_next: 0,
+            due_hashes: DueHashes::default(),
             searched_table: 0,
             searched_place: 0,
             touching: true,
@@ -428,14 +432,16 @@ impl Store {
         if let Some(reader) = &mut self.dict.cold {
             reader.release();
         }
+        let (mut due, _pinned) = self.due_hashes.take_read();
         if !self.may_expire() {
             return 0;
         }
+        due.retain(|key| !is_spared(key) && !self.is_pending(self.hash(key), key));
         let at_ms = at_ms.min(self.settled_ms);
         let mut expired = Effect::default();
         expired.set_modified();
         expired.add(Event::Expired);
-        let (next, mut due) = (self.sweep_next, Vec::new());
+        let next = self.sweep_next;
         let mut indexing = self.dict.indexing.take();
         let removed_key = &mut |key: &[u8]| {
             indexing.iter_mut().for_each(|it| it.mark(key));
@@ -448,10 +454,14 @@ impl Store {
         self.sweep_next = sweep.1;
         let usage = self.usage(false);
         for key in due {
+            if !self.can_sweep_fields(&key, at_ms) {
+                continue;
+            }
             let hash = self.hash(&key).0;
             let mut visit = Visit::new(&mut self.dict, &key, hash, at_ms, usage);
             visit.fields = self.fields.as_mut();
             visit.expire_fields(SWEEP_FIELDS_MAX);
+            visit.end_reads(false);
             removed(&key, visit.effect);
         }
         sweep.0

@@ -85,6 +85,11 @@ impl Lent<'_> {
             && stored.remote_bytes() > buggify::size(Size::LentKey, COPIED_BYTES_MAX)
     }
 
+    /// Whether a placeholder can stand for a named key. That of a hash would not expire with its last field.
+    pub fn is_unread(&self, key: &[u8], stored: StoredKey<'_>) -> bool {
+        self.unread.contains(key) && !stored.encoding.has_expiring_fields()
+    }
+
     /// The named keys that are remote, with their databases.
     pub fn remote(&self) -> impl Iterator<Item = (u8, &[u8], StoredKey<'_>)> {
         self.stored().filter(|it| self.is_remote(it.1, it.2))
@@ -93,8 +98,7 @@ impl Lent<'_> {
     /// The named keys that exist, with their databases. Those whose values are not copied have placeholders.
     pub fn named(&self) -> impl Iterator<Item = (u8, &[u8], StoredKey<'_>)> {
         self.stored().map(|(db, key, stored)| {
-            let is_unread = self.unread.contains(key) && !stored.encoding.has_expiring_fields();
-            match is_unread || self.is_remote(key, stored) {
+            match self.is_unread(key, stored) || self.is_remote(key, stored) {
                 true => (db, key, placeholder(stored).into()),
                 false => (db, key, stored),
             }

@@ -138,6 +138,7 @@ impl Store {
                     Large::from_flat(entry.encoding, entry.value),
                 ),
                 Some(stub) if self.covers(stub) => {
+                    self.dict.cold_reader().cache().note_stub(entry.encoding);
                     let head = Stub::module_head(entry.value, entry.encoding);
                     (
                         head.and_then(|it| ModuleType::format_of_value(Encoding::ModuleBytes, it)),

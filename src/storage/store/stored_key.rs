@@ -3,9 +3,11 @@
 //! The value needs a second call, [`StoredKey::read`], which waits for the disk if it is [cold](super::cold). Commands
 //! such as DEL, EXPIRE and TYPE do not call it.
 
+use super::cold::prefetch::{ColdValue, PinnedValues};
 use super::cold::reader::ColdReader;
 use super::cold::stub::Stub;
 use super::structures::large::Large;
+use super::types::field_expiry::FieldTimes;
 use super::{Entry, is_expired};
 use crate::command::modules::ModuleType;
 use crate::command::op::{Encoding, ValueType};
@@ -167,15 +169,46 @@ impl<'a> StoredKey<'a> {
     /// Whether the key is absent at this time: it has expired, or all fields of the hash have.
     #[inline]
     pub fn has_expired(self, at_ms: u64) -> bool {
-        // Such a hash is never cold.
         is_expired(self.expire_at_ms, at_ms)
-            || self.encoding.has_expiring_fields() && self.read().has_expired(at_ms)
+            || self.encoding.has_expiring_fields() && self.has_only_expired_fields(at_ms)
     }
 
-    /// When the next field of a hash expires, unless none does after this time.
+    fn has_only_expired_fields(self, at_ms: u64) -> bool {
+        match self.is_cold() {
+            true => self.field_times().last_ms < at_ms,
+            false => self.read().has_expired(at_ms),
+        }
+    }
+
+    /// When its fields expire. A cold value is not read.
+    pub(super) fn field_times(self) -> FieldTimes {
+        match self.is_cold() {
+            _ if !self.encoding.has_expiring_fields() => FieldTimes::NEVER,
+            true => Stub::field_times(self.bytes),
+            false => FieldTimes::of(self.read()),
+        }
+    }
+
+    /// When the next field of a hash expires, unless none does after this time. A cold hash is read only if it has
+    /// expired fields that no sweep has removed yet.
     pub fn next_field_expiry(self, at_ms: u64) -> Option<u64> {
-        let has_expiring_fields = self.encoding.has_expiring_fields();
-        has_expiring_fields.then(|| self.read().next_field_expiry(at_ms))?
+        if !self.encoding.has_expiring_fields() {
+            return None;
+        }
+        if self.is_cold() && self.field_times().first_ms >= at_ms {
+            return self.field_times().first();
+        }
+        // If the value is damaged, any field may be next.
+        self.try_read()
+            .map_or(Some(at_ms), |it| it.next_field_expiry(at_ms))
+    }
+
+    /// As [`read`](Self::read), for a caller that no [survey](super::cold::survey) precedes and that can do without the
+    /// value. `None`: it cannot be read from the disk.
+    pub(super) fn try_read(self) -> Option<Entry<'a>> {
+        let mut pinned = PinnedValues::default();
+        let is_readable = ColdValue::of(self).is_none_or(|it| pinned.add_blocking(&it));
+        is_readable.then(|| self.read())
     }
 }
 

@@ -192,7 +192,8 @@ impl<'d, 'k> Visit<'d, 'k> {
     /// Removes a hash whose fields have all expired.
     #[cold]
     fn remove_emptied(&mut self) {
-        let entry = self.entry().filter(|_| self.fields.is_some());
+        let stored = self.stored().filter(|_| self.fields.is_some());
+        let entry = stored.and_then(StoredKey::try_read);
         let names = entry.map(|entry| View::of(entry).at(self.at_ms).expired_names(usize::MAX));
         self.remove(Event::HExpired);
         self.add_fields(Event::HExpired, names);
@@ -219,6 +220,7 @@ impl<'d, 'k> Visit<'d, 'k> {
     pub(super) fn expire_fields(&mut self, most: usize) {
         let access = self.last_access();
         self.expire(self.at_ms);
+        self.load();
         let Some(entry) = self.entry() else { return };
         // A small hash loses its expired fields at the start of any edit.
         let is_recorded = self.fields.is_some() && entry.encoding.is_tree();

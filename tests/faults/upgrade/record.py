@@ -6,6 +6,7 @@ python3 tests/faults/upgrade/record.py format-9 BINARY    the same with filters 
 python3 tests/faults/upgrade/record.py format-10 BINARY   the same with suggestions, synonyms and dictionaries
 python3 tests/faults/upgrade/record.py format-11 BINARY   the same with cold values, from a build for tests
 python3 tests/faults/upgrade/record.py format-12 BINARY   the same with chunks of lists and streams
+python3 tests/faults/upgrade/record.py format-13 BINARY   the same with cold hashes whose fields expire
 
 single/ encrypted/ node-1/ ...   data directories after kill -9: half of the keys in snapshots, half in the log
 *.backup, keyring                a backup of each; the keys of the encrypted one, which protect nothing else
@@ -101,14 +102,25 @@ CHUNKS = [
     (["RPUSH @long-list " + repeat("{:0100}", 100)], ["LRANGE @long-list 0 -1"]),
     ([f"XADD @long-stream {it}-1 f {it:0100}" for it in range(1, 100)], ["XREVRANGE @long-stream + -"]),
 ]
+EXPIRING_FIELDS = [
+    (["HSET @some a 1 b 2", "HPEXPIREAT @some 9000000000000 FIELDS 1 a"], ["HPEXPIRETIME @some FIELDS 2 a b"]),
+    (["HSETEX @all PXAT 9000000000001 FIELDS 2 a 1 b 2"], ["HGETALL @all", "HPEXPIRETIME @all FIELDS 1 b"]),
+    (["HSET @large " + repeat("{0} {0:0100}", 600), "HPEXPIREAT @large 9000000000002 FIELDS 1 7"], ["HLEN @large"]),
+    (["HPEXPIREAT @large 9000000000003 FIELDS 1 8"], ["HPEXPIRETIME @large FIELDS 3 6 7 8", "HGET @large 7"]),
+]
 FORMATS = {
     "format-8": DOCUMENTS,
     "format-9": PROBABILISTIC,
     "format-10": SEARCH_BOXES,
     "format-11": STRINGS + COLLECTIONS,
     "format-12": COLLECTIONS + CHUNKS,
+    "format-13": EXPIRING_FIELDS,
 }
-SPILLS = {"format-11": "HotBytes=1,ColdValue=1", "format-12": "HotBytes=1,ColdValue=1,Chunk=1"}
+SPILLS = {
+    "format-11": "HotBytes=1,ColdValue=1",
+    "format-12": "HotBytes=1,ColdValue=1,Chunk=1",
+    "format-13": "HotBytes=1,ColdValue=1",
+}
 
 
 def checked(reply):
@@ -259,7 +271,7 @@ class Recording:
 
 
 def main():
-    if len(sys.argv) not in (2, 3) or not re.fullmatch("[0-9a-f]{7,40}|format-(8|9|10|11|12)", sys.argv[1]):
+    if len(sys.argv) not in (2, 3) or not re.fullmatch("[0-9a-f]{7,40}|format-(8|9|1[0-3])", sys.argv[1]):
         sys.exit(__doc__)
     commit = sys.argv[1]
     binary = str(pathlib.Path(sys.argv[2]).resolve()) if sys.argv[2:] else release.build(commit)

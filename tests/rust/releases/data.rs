@@ -6,12 +6,13 @@ use super::interrupted;
 use super::sandbox::{RELEASES, Sandbox, golden};
 
 /// The recordings of the formats for module types, indexes and cold values; what an import of each reports.
-const MODULES: [(&str, &str); 5] = [
+const MODULES: [(&str, &str); 6] = [
     ("format-8", "indexes created: 2"),
     ("format-9", "imported: 15,"),
     ("format-10", "indexes created: 2"),
     ("format-11", "imported: "),
     ("format-12", "imported: "),
+    ("format-13", "imported: 7,"),
 ];
 const KEYRING: &str = "--encryption-keys keyring";
 pub(super) const BACKUPS: [(&str, &str); 3] = [

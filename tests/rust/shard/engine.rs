@@ -66,6 +66,7 @@ fn loaded() -> Engine<()> {
         sync: Sync::Always,
         tracking: None,
         hot_bytes_max: None,
+        upgraded_version: 0,
         has_tiering: false,
     };
     engine.load(files, options, 0);

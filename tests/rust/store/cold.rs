@@ -233,7 +233,8 @@ impl Background {
                     moment.digest,
                     "a snapshot differs"
                 );
-            });
+            },
+        );
         loaded.unwrap();
     }
 }
@@ -283,6 +284,7 @@ fn commands_that_need_no_value_do_not_read_the_disk() {
     let writes = [
         format!("SET k {value}"),
         format!("HSET k f {value}"),
+        format!("HSETEX k EX 1000 FIELDS 1 f {value}"),
         format!("RPUSH k{}", " element".repeat(2_000)),
         format!("JSON.SET k $ \"{value}\""),
     ];
@@ -335,7 +337,7 @@ fn a_write_or_a_second_read_loads_a_value_and_a_pass_over_all_keys_does_not() {
 }
 
 #[test]
-fn short_values_large_collections_groups_and_expiring_fields_are_not_spilled_whole() {
+fn short_values_large_collections_and_groups_are_not_spilled_whole() {
     let value = "v".repeat(100);
     let (keyspace, _) = cold_keyspace(&[
         format!("SET short {}", "v".repeat(63)),
@@ -355,7 +357,10 @@ fn short_values_large_collections_groups_and_expiring_fields_are_not_spilled_who
         "short", "large", "set", "groups", "expiring", "string", "list", "stream",
     ];
     let cold = keys.into_iter().filter(|key| is_cold(&keyspace, key));
-    assert_eq!(Vec::from_iter(cold), ["string", "list", "stream"]);
+    assert_eq!(
+        Vec::from_iter(cold),
+        ["expiring", "string", "list", "stream"]
+    );
     let has_chunks = |key: &&str| {
         keyspace
             .lookup(0, key.as_bytes(), AT_MS)

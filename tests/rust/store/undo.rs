@@ -255,7 +255,12 @@ fn the_source_of_an_uncommitted_copy_is_not_swept() {
         at_ms,
         View::Latest,
     );
-    leader.sweep(at_ms + 20, 1_000, &mut KeyChanges::default());
+    leader.sweep(
+        at_ms + 20,
+        1_000,
+        &mut KeyChanges::default(),
+        &mut |_, _| false,
+    );
     run(
         &mut leader,
         &(0, "GET from".into()),

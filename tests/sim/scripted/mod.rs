@@ -19,6 +19,8 @@ mod clients;
 mod clocks;
 mod closing;
 mod cold_documents;
+mod cold_fields;
+mod cold_units;
 mod commit_notices;
 mod confinement;
 mod damaged_values;

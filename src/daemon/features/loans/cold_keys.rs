@@ -28,7 +28,7 @@ fn survey(engine: &Engine, shard: u16, demand: &Demand) -> Result<Survey, Refusa
         remote::lent(engine, shard, demand),
         Survey::new(engine.keyspace.streams),
     );
-    for (db, key, stored) in lent.stored().filter(|it| !demand.unread.contains(it.1)) {
+    for (db, key, stored) in lent.stored().filter(|it| !lent.is_unread(it.1, it.2)) {
         let earlier = survey.values.len();
         let is_copied = match demand.shared_guards() {
             Some(_) => stored.remote_bytes() <= shared_grant::key_bytes_max(),

@@ -30,6 +30,7 @@ pub fn advance(node: &mut Node, now: Nanos) -> bool {
 
 fn advance_spills(node: &mut Node, now: Nanos) -> bool {
     node.tiering.end_turn(now);
+    node.engine.set_upgraded(node.cluster.is_cluster_upgraded());
     node.engine.hot_bytes_max = node
         .config
         .hot_bytes_max()

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 use super::{Sample, ask, define, reply};
 use crate::json::value::Value;
-use crate::search::document::{Cold, Document};
+use crate::search::document::{Cold, ColdId, Document};
 use crate::search::error::{Error, Result};
 use crate::search::index::Index;
 use crate::search::limits::Allowance;
@@ -22,8 +22,11 @@ struct OnDisk {
 }
 
 impl Cold for OnDisk {
-    fn id(&self) -> u64 {
-        self.id
+    fn id(&self) -> ColdId {
+        ColdId {
+            value: self.id,
+            at_ms: 0,
+        }
     }
 
     fn read(&self, key: &[u8]) -> Result<Arc<dyn Document>> {

@@ -15,6 +15,7 @@ use super::chunk::Chunk;
 use super::fetch;
 use super::read_ids::ReadIds;
 use crate::command::op::Encoding;
+use crate::disk::header::{CHUNKS_FORMAT, FIELD_TIMES_FORMAT, TIERING_FORMAT};
 use crate::disk::values::ValueFiles;
 use crate::disk::values::name::ValueId;
 use crate::store::memory::long::Long;
@@ -75,8 +76,8 @@ struct State {
     /// Whether a second read leaves a value cold, because the memory is short.
     keeps_stubs: bool,
     read_ids: ReadIds,
-    /// Whether the shard has or has had a chunk.
-    has_chunks: bool,
+    /// The latest file format of the stubs and chunks that the shard has or has had.
+    format: u16,
     counts: Counts,
 }
 
@@ -262,13 +263,30 @@ impl ValueCache {
 
     /// The cache as the source of a new chunk. The snapshots of its shard may have chunks from now on.
     pub(in crate::store) fn for_chunks(self: &Arc<Self>) -> Arc<dyn ChunkSource> {
-        self.state().has_chunks = true;
+        self.note_format(CHUNKS_FORMAT);
         Arc::clone(self) as Arc<dyn ChunkSource>
     }
 
-    /// Whether its shard has or has had a chunk.
-    pub(super) fn has_chunks(&self) -> bool {
-        self.state().has_chunks
+    /// Notes that its shard has got a stub for a value with this encoding.
+    pub(in crate::store) fn note_stub(&self, encoding: Encoding) {
+        if encoding.has_expiring_fields() {
+            self.note_format(FIELD_TIMES_FORMAT);
+        }
+    }
+
+    fn note_format(&self, format: u16) {
+        let mut state = self.state();
+        state.format = state.format.max(format);
+    }
+
+    /// The format of a snapshot with the stubs and chunks of its shard.
+    pub(super) fn format(&self) -> u16 {
+        self.state().format.max(TIERING_FORMAT)
+    }
+
+    /// Whether the node has the memory for loads that no command needs.
+    pub(super) fn may_load(&self) -> bool {
+        !self.state().keeps_stubs
     }
 
     /// Whether a further read of a value loads it.

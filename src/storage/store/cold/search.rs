@@ -65,6 +65,8 @@ pub struct SpillSearch {
     /// Whether a slice also takes the values that are used as little as the last of its part. In a load most are, and
     /// the search would examine five times as many keys.
     pub takes_ties: bool,
+    /// Whether hashes with expiring fields stay in memory, because the last release cannot read their stubs.
+    pub leaves_expiring_hashes: bool,
     /// The databases whose long keys it has examined.
     listed_databases: usize,
     /// The long keys of the current one that it has examined.
@@ -93,6 +95,7 @@ impl SpillSearch {
             spill: Spill::default(),
             count: 0,
             takes_ties: false,
+            leaves_expiring_hashes: false,
             listed_databases: 0,
             listed_keys: 0,
             chunked: BTreeSet::new(),
@@ -128,6 +131,11 @@ impl SpillSearch {
     fn spillable_bytes(&self, dict: &Dict, at: u32) -> usize {
         match dict.chunkable_bytes(at) {
             Some(bytes) => bytes,
+            None if self.leaves_expiring_hashes
+                && dict.stored(at).encoding.has_expiring_fields() =>
+            {
+                0
+            }
             None => whole_bytes(dict, at),
         }
     }
@@ -328,8 +336,7 @@ pub fn resident_bytes(block: &[u8]) -> usize {
     let mut bytes = 0;
     let read = databases::read_block(block, &mut |_, key, entry: Entry<'_>| {
         let is_spilled = (VALUE_BYTES_MIN..=VALUE_BYTES_MAX).contains(&entry.value.len())
-            && !entry.encoding.is_tree()
-            && !entry.encoding.has_expiring_fields();
+            && !entry.encoding.is_tree();
         bytes += key.len() + COLD_KEY_BYTES;
         bytes += match entry.value.len() {
             _ if is_spilled => 0,

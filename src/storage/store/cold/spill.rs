@@ -11,7 +11,7 @@ use super::cache::ValueCache;
 use super::chunked::ChosenRuns;
 use super::reader::ColdReader;
 use super::stub::{ColdSize, Stub};
-use crate::disk::header::{CHUNKS_FORMAT, TIERING_FORMAT};
+use crate::disk::header::TIERING_FORMAT;
 use crate::disk::values::ValueFiles;
 use crate::disk::values::file::{VALUE_BYTES_MAX, ValueWriter};
 use crate::disk::values::name::ValueId;
@@ -100,10 +100,7 @@ impl Databases {
 
     /// The format of a snapshot that keeps its stubs and chunks.
     pub fn cold_format(&self) -> u16 {
-        match self.value_cache().is_some_and(|it| it.has_chunks()) {
-            true => CHUNKS_FORMAT,
-            false => TIERING_FORMAT,
-        }
+        self.value_cache().map_or(TIERING_FORMAT, |it| it.format())
     }
 
     /// Sets the files from which the values of stubs are read.

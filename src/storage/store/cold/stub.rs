@@ -3,6 +3,7 @@
 //! ```text
 //! id number | length number | CRC32C of the value u32
 //!           | bytes of both trees, two numbers, if it is a large collection | number of the module type u8, if any
+//!           | first and last expiry of its fields, two u64, if it is a hash in an encoding for expiring fields
 //! ```
 
 use crate::command::binary::Reader;
@@ -11,6 +12,7 @@ use crate::disk::Damage;
 use crate::disk::values::ValueFiles;
 use crate::disk::values::file::VALUE_BYTES_MAX;
 use crate::disk::values::name::ValueId;
+use crate::store::types::field_expiry::FieldTimes;
 
 /// The place and the properties of a cold value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -104,16 +106,22 @@ impl Stub {
                 false => [0; 2],
             },
         };
-        let head_bytes = usize::from(encoding.value_type() == ValueType::Module);
-        let is_valid = reader.left() == head_bytes
-            && stub.len <= VALUE_BYTES_MAX
-            && !encoding.has_expiring_fields();
+        let last_bytes = match encoding.has_expiring_fields() {
+            true => FieldTimes::BYTES,
+            false => usize::from(encoding.value_type() == ValueType::Module),
+        };
+        let is_valid = reader.left() == last_bytes && stub.len <= VALUE_BYTES_MAX;
         is_valid.then_some(stub)
     }
 
     /// The stub in an entry of the heap.
     pub(in crate::store) fn in_entry(bytes: &[u8], encoding: Encoding) -> Stub {
         Stub::decode(bytes, encoding).expect("a store has only valid stubs")
+    }
+
+    /// When the fields expire, from the bytes of the stub of a hash in an encoding for expiring fields.
+    pub(in crate::store) fn field_times(bytes: &[u8]) -> FieldTimes {
+        FieldTimes::decode(*bytes.last_chunk().expect("a store has only valid stubs"))
     }
 
     /// The byte with the number of the module type in the bytes of a stub, if its value has one.

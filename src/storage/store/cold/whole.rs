@@ -13,6 +13,7 @@ use crate::store::structures::dict::Dict;
 use crate::store::structures::large::stored_len;
 use crate::store::structures::table::Item;
 use crate::store::structures::tree::Tree;
+use crate::store::types::field_expiry::FieldTimes;
 use crate::store::{Entry, KeyHash};
 use crate::testing::buggify::{self, Size};
 
@@ -37,11 +38,12 @@ impl Stub {
 
     /// The bytes that replace the value of its entry.
     pub(in crate::store) fn encode(self, entry: Entry<'_>) -> Vec<u8> {
-        self.encode_for(entry.into())
+        let stored = StoredKey::from(entry);
+        self.encode_for(stored, stored.field_times())
     }
 
-    /// The same for a key that may be cold.
-    pub(in crate::store) fn encode_for(self, entry: StoredKey<'_>) -> Vec<u8> {
+    /// The same for a key that may be cold, and whose fields expire at these times.
+    pub(in crate::store) fn encode_for(self, entry: StoredKey<'_>, times: FieldTimes) -> Vec<u8> {
         let mut bytes = Vec::new();
         put_number(self.id, &mut bytes);
         put_number(self.len as u64, &mut bytes);
@@ -52,6 +54,9 @@ impl Stub {
             }
         }
         bytes.extend_from_slice(entry.module_head().unwrap_or_default());
+        if entry.encoding.has_expiring_fields() {
+            bytes.extend_from_slice(&times.encode());
+        }
         bytes
     }
 }
@@ -73,10 +78,7 @@ impl Dict {
     pub(super) fn has_spillable_value(&self, at: u32) -> bool {
         let stored = self.stored(at);
         let bytes_min = buggify::size(Size::ColdValue, VALUE_BYTES_MIN);
-        if stored.is_cold()
-            || stored.encoding.has_expiring_fields()
-            || !(bytes_min..=VALUE_BYTES_MAX).contains(&stored.value_bytes())
-        {
+        if stored.is_cold() || !(bytes_min..=VALUE_BYTES_MAX).contains(&stored.value_bytes()) {
             return false;
         }
         let is_small = stored.read().large.is_none_or(|it| {
@@ -129,6 +131,7 @@ impl Store {
         self.dict
             .change(place, |table, heap| table.replace(hash, at, &item, heap));
         self.dict.note_relocation(&chosen.key, encoding);
+        self.dict.cold_reader().cache().note_stub(encoding);
         true
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use marline_documents::json::value::Value;
 use marline_indexes::search::definition::Definition;
-use marline_indexes::search::document::{Cold, Document};
+use marline_indexes::search::document::{Cold, ColdId, Document};
 use marline_indexes::search::error::{Error, Result};
 use marline_indexes::search::limits::LONG_BYTES;
 
@@ -18,6 +18,7 @@ use crate::store::memory::usage::Usage;
 use crate::store::stored_key::StoredKey;
 use crate::store::structures::collection::View;
 use crate::store::structures::dict::Dict;
+use crate::store::types::field_expiry::FieldTimes;
 use crate::store::visit::{Content, Visit};
 
 pub(super) struct Captured {
@@ -34,8 +35,17 @@ struct HotDocument {
 #[derive(Clone)]
 struct ColdDocument {
     value: DetachedValue,
-    /// The last millisecond of its key. Its fields do not expire.
+    /// The last millisecond of its key.
     until_ms: u64,
+    /// Set if a field expires. It is boxed, because an index has one document for each key.
+    expiring: Option<Box<ExpiringFields>>,
+}
+
+#[derive(Clone, Copy)]
+struct ExpiringFields {
+    times: FieldTimes,
+    /// The fields that have expired at this time are absent.
+    at_ms: u64,
 }
 
 impl Captured {
@@ -51,10 +61,15 @@ impl Captured {
         })?;
         let is_json = stored.value_type() != ValueType::Hash;
         let document: Arc<dyn Document> = match DetachedValue::of(stored) {
-            Some(value) => Arc::new(ColdDocument {
-                value,
-                until_ms: stored.expire_at_ms.unwrap_or(u64::MAX),
-            }),
+            Some(value) => {
+                let times = stored.field_times();
+                let expiring = ExpiringFields { times, at_ms: 0 };
+                Arc::new(ColdDocument {
+                    value,
+                    until_ms: stored.expire_at_ms.unwrap_or(u64::MAX),
+                    expiring: times.first().map(|_| Box::new(expiring)),
+                })
+            }
             None => Arc::new(HotDocument {
                 content: visit.content()?,
                 at_ms: 0,
@@ -147,8 +162,11 @@ impl Document for HotDocument {
 }
 
 impl Cold for ColdDocument {
-    fn id(&self) -> u64 {
-        self.value.id
+    fn id(&self) -> ColdId {
+        ColdId {
+            value: self.value.id,
+            at_ms: self.expiring.as_ref().map_or(0, |it| it.at_ms),
+        }
     }
 
     fn read(&self, key: &[u8]) -> Result<Arc<dyn Document>> {
@@ -159,7 +177,8 @@ impl Cold for ColdDocument {
             encoding: self.value.encoding,
             is_stub: false,
         };
-        Ok(Arc::new(HotDocument { content, at_ms: 0 }))
+        let at_ms = self.id().at_ms;
+        Ok(Arc::new(HotDocument { content, at_ms }))
     }
 }
 
@@ -169,7 +188,7 @@ impl Document for ColdDocument {
     }
 
     fn own_bytes(&self) -> usize {
-        size_of::<(ColdDocument, [usize; 2])>()
+        size_of::<(ColdDocument, [usize; 2])>() + self.expiring.as_deref().map_or(0, size_of_val)
     }
 
     fn cold(&self) -> Option<&dyn Cold> {
@@ -177,11 +196,22 @@ impl Document for ColdDocument {
     }
 
     fn whole_until_ms(&self) -> u64 {
-        self.until_ms
+        // Once a field has expired, only the value shows when the next one does.
+        let of_fields = self
+            .expiring
+            .as_ref()
+            .map(|it| it.times.first_ms.max(it.at_ms));
+        self.until_ms.min(of_fields.unwrap_or(u64::MAX))
     }
 
     fn at(&self, at_ms: u64) -> Option<Arc<dyn Document>> {
-        (at_ms <= self.until_ms).then(|| Arc::new(self.clone()) as Arc<dyn Document>)
+        let mut later = self.clone();
+        let mut last_ms = self.until_ms;
+        if let Some(expiring) = &mut later.expiring {
+            expiring.at_ms = at_ms;
+            last_ms = last_ms.min(expiring.times.last_ms);
+        }
+        (at_ms <= last_ms).then(|| Arc::new(later) as Arc<dyn Document>)
     }
 
     fn field(&self, _: &[u8]) -> Option<&[u8]> {

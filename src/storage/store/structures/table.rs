@@ -18,6 +18,7 @@ use super::collection::View;
 use super::large::Large;
 use crate::command::op::Encoding;
 use crate::shared::Shared;
+use crate::store::cold::stub::Stub;
 use crate::store::memory::entry::{self, Body, Head, INLINE_BYTES_MAX, Label, NEVER};
 use crate::store::memory::heap::Heap;
 use crate::store::memory::index::{self, Index};
@@ -89,6 +90,9 @@ impl<'a> Item<'a> {
 
     /// When the next field of a hash expires.
     fn next_field_expiry(&self) -> Option<u64> {
+        if self.is_stub {
+            return Stub::field_times(self.value).first();
+        }
         let entry = Entry {
             value: self.value,
             expire_at_ms: None,
@@ -314,7 +318,7 @@ impl Table {
         let bytes = heap.get_mut(at);
         let head = Head::read(bytes);
         head.write_encoding(bytes, encoding);
-        let next_ms = || View::of(heap.entry(at)).next_expiry();
+        let next_ms = || first_field_expiry(heap, at);
         self.count_fields(head.encoding(), encoding, next_ms);
     }
 
@@ -397,7 +401,7 @@ impl Table {
                 expiry => earliest_ms = earliest_ms.min(expiry.unwrap_or(u64::MAX)),
             }
             if head.encoding().has_expiring_fields()
-                && let Some(next_ms) = View::of(heap.entry(at)).next_expiry()
+                && let Some(next_ms) = first_field_expiry(heap, at)
             {
                 earliest_ms = earliest_ms.min(next_ms);
                 if at_ms > next_ms && !is_pending(head.key(bytes)) {
@@ -458,6 +462,16 @@ pub(in crate::store) fn replace_in_place(bytes: &mut [u8], item: &Item<'_>) -> b
     head.write_encoding(bytes, item.encoding);
     entry::write_access(bytes, item.access);
     true
+}
+
+/// When the first field of the hash at `at` expires. It has an encoding for expiring fields, and may be cold.
+fn first_field_expiry(heap: &Heap, at: u32) -> Option<u64> {
+    let bytes = heap.get(at);
+    let head = Head::read(bytes);
+    match head.is_stub() {
+        true => Stub::field_times(head.inline(bytes)).first(),
+        false => View::of(heap.entry(at)).next_expiry(),
+    }
 }
 
 pub(in crate::store) fn hash_of(at: u32, heap: &Heap, seed: HashSeed) -> u64 {

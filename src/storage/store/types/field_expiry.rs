@@ -17,6 +17,57 @@ use crate::wire::request::OwnedArgs;
 
 const TIME_BYTES: usize = 8;
 
+/// When the fields of a hash expire, in Unix milliseconds. It includes the fields that have expired and are not
+/// removed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::store) struct FieldTimes {
+    /// After this time one field has expired; `u64::MAX`: none expires.
+    pub(in crate::store) first_ms: u64,
+    /// After this time all have; `u64::MAX`: one does not expire.
+    pub(in crate::store) last_ms: u64,
+}
+
+impl FieldTimes {
+    /// The times of a value without expiring fields.
+    pub(in crate::store) const NEVER: FieldTimes = FieldTimes {
+        first_ms: u64::MAX,
+        last_ms: u64::MAX,
+    };
+    /// The length of its encoding.
+    pub(in crate::store) const BYTES: usize = 2 * TIME_BYTES;
+
+    /// The times of a hash in an encoding for expiring fields.
+    pub(in crate::store) fn of(entry: Entry<'_>) -> FieldTimes {
+        let view = View::of(entry);
+        let last_ms = match view.names.map(Items::Tree) {
+            Some(times) if times.len() < view.items.len() => None,
+            Some(times) => times.get(times.len().saturating_sub(1)).map(time_of),
+            None => view.fields().map(|it| it.1.unwrap_or(u64::MAX)).max(),
+        };
+        FieldTimes {
+            first_ms: view.next_expiry().unwrap_or(u64::MAX),
+            last_ms: last_ms.unwrap_or(u64::MAX),
+        }
+    }
+
+    /// When the first field expires, unless none does.
+    pub(in crate::store) fn first(self) -> Option<u64> {
+        (self.first_ms < u64::MAX).then_some(self.first_ms)
+    }
+
+    pub(in crate::store) fn encode(self) -> [u8; FieldTimes::BYTES] {
+        (u128::from(self.last_ms) << 64 | u128::from(self.first_ms)).to_le_bytes()
+    }
+
+    pub(in crate::store) fn decode(bytes: [u8; FieldTimes::BYTES]) -> FieldTimes {
+        let both = u128::from_le_bytes(bytes);
+        FieldTimes {
+            first_ms: both as u64,
+            last_ms: (both >> 64) as u64,
+        }
+    }
+}
+
 /// The time of a record in the second tree of a hash.
 fn time_of(record: &[u8]) -> u64 {
     let time = record.first_chunk();
