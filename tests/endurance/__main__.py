@@ -168,6 +168,7 @@ def parse_options():
     add("--nodes", type=int, choices=(1, 3, 5), help="number of nodes, instead of the seed's")
     add("--maxmemory", type=int, default=128, metavar="MIB", help="all other sizes follow from it (128)")
     add("--tiering", type=int, default=0, metavar="MIB", help="tiering-size, which the cache fills too (0)")
+    add("--containers", action="store_true", help="limit each node by a cgroup instead of ulimit -d")
     add("--only", nargs="+", choices=names, metavar="ACTIVITY", help=f"only these of: {', '.join(names)}")
     add("--output", type=pathlib.Path, metavar="DIRECTORY", help="for the chart and the logs (target/endurance/SEED)")
     options = parser.parse_args()
@@ -214,7 +215,7 @@ def main():
         try:
             check_programs()
             # Each quiet phase then has the writes of one backup.
-            site = Site(pathlib.Path(home), sizes, journal, backup_seconds=round(plan.quiet_seconds))
+            site = Site(pathlib.Path(home), sizes, journal, round(plan.quiet_seconds), options.containers)
             run = Run(site, plan, options.only)
         except Skip as reason:
             sys.exit(f"FAILED setup: {reason}\n0 passed, 1 failed")

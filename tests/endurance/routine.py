@@ -94,13 +94,13 @@ def restore_drill(site, plan, loads):
     age = time.time() - max((it.stat().st_mtime for it in site.backups.glob("*.backup")), default=0)
     check(age < 2 * site.backup_seconds + BACKUP_DELAY_SECONDS, f"the last scheduled backup is {age:.0f} s old")
     keys = ["--encryption-keys", site.backup_keys]
-    run(marline_binary(), "backup", "--verify", max(site.backups.glob("*.backup")), *keys)
-    run(marline_binary(), *site.backup_arguments())
+    run(*site.limited(marline_binary()), "backup", "--verify", max(site.backups.glob("*.backup")), *keys)
+    run(*site.limited(marline_binary()), *site.backup_arguments())
     node = Server(options=["--users", site.home / "users", *keys], data="data")
     try:
-        run(marline_binary(), "restore", max(site.backups.glob("*.backup")), "--data", node.data, *keys)
+        run(*site.limited(marline_binary()), "restore", max(site.backups.glob("*.backup")), "--data", node.data, *keys)
         node.launch()
-        run(marline_binary(), "cli", "-p", node.port, *site.access("admin")[2:], "--wait", 120, "PING")
+        run(*site.limited(marline_binary()), "cli", "-p", node.port, *site.access("admin")[2:], "--wait", 120, "PING")
         with site.client("app", stall_seconds=60) as client:
             client.port = node.port
             for load in loads:

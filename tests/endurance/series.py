@@ -4,7 +4,6 @@ import contextlib
 import dataclasses
 import os
 import pathlib
-import shutil
 import statistics
 import threading
 
@@ -94,7 +93,7 @@ class Series:
         ended = contextlib.suppress(OSError, IndexError)
         for node in list(self.site.nodes):
             with ended:
-                values["disk space"] += shutil.disk_usage(node.data.parent).used / MEBIBYTE
+                values["disk space"] += self.site.disk_bytes(node) / MEBIBYTE
                 pid = node.pid()
                 totals[pid] = counters(pid)
                 values["memory of the nodes"] += resident(pid)

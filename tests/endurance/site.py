@@ -1,7 +1,11 @@
 """The processes of a run, set up as in docs/production.md: nodes, a balancer and scheduled backups.
 
-Each node has a limit on its memory and a file system of its own. The limit is `ulimit -d`, because a cgroup would also
-count the files of a tmpfs. A watchdog records each process that ends by itself, and starts it again.
+Each node has a limit on its memory and a file system of its own. The balancer and the tools have the same limit. It is
+`ulimit -d`, because a cgroup would also count the files of a tmpfs. A watchdog records each process that ends by
+itself, and starts it again.
+
+With containers, each node has a cgroup instead, and its files are in an ordinary directory without a limit. The
+allocator then keeps its address space, and the kernel ends a node whose resident memory exceeds the limit.
 """
 
 import contextlib
@@ -19,7 +23,7 @@ from endurance.client import Client
 from endurance.faults import Failure
 from endurance.sizes import HISTORY_SECONDS, SNAPSHOT_LOG_MEBIBYTES
 from support.balancer import Balancer
-from support.caps import MEBIBYTE
+from support.caps import MEBIBYTE, resizable_container, ulimit
 from support.cluster import Node, Unavailable, query_shards, write_secret
 from support.harness import run
 from support.resp import ErrorReply
@@ -111,10 +115,11 @@ class Service:
 class Site:
     """Use it with `with`, and then call `start`. `home` gets the secrets, the backups and all logs."""
 
-    def __init__(self, home, sizes, journal, backup_seconds):
+    def __init__(self, home, sizes, journal, backup_seconds, has_containers):
         self.home, self.sizes, self.journal, self.backup_seconds = home, sizes, journal, backup_seconds
         self.logins = {user: (user, secrets.token_hex(16)) for user in [*USERS, *TENANTS]}
         self.nodes, self.created, self.services = [], [], []
+        self.has_containers, self.containers = has_containers, contextlib.ExitStack()
         self.authority, self.backup_keys, self.backups = home / "tls/ca.pem", home / "backup.keys", home / "backups"
         # The watchdog holds the lock while it starts a process, so that none is started after the end.
         self.lock, self.closed = threading.RLock(), threading.Event()
@@ -151,8 +156,12 @@ class Site:
         (self.home / name).touch(0o600)
         (self.home / name).write_text(text)
 
+    def limited(self, *command):
+        """A command with the memory of a node."""
+        return [*ulimit("data", self.sizes.memory), *command]
+
     def start_service(self, name, command):
-        self.services.append(service := Service(name, command, self.home))
+        self.services.append(service := Service(name, self.limited(*command), self.home))
         service.launch()
         return service
 
@@ -160,7 +169,10 @@ class Site:
         """A node that is neither running nor a member."""
         self.created.append(node := Member(len(self.created) + 1, self.logins["admin"], self.sizes.memory))
         node.data.parent.mkdir()
-        run("mount", "-t", "tmpfs", "-o", f"size={self.sizes.disk}m", "marline-endurance", node.data.parent)
+        if self.has_containers:
+            node.prefix, node.resize = self.containers.enter_context(resizable_container(self.sizes.container))
+        else:
+            run("mount", "-t", "tmpfs", "-o", f"size={self.sizes.disk}m", "marline-endurance", node.data.parent)
         node.tls = ssl.create_default_context(cafile=self.authority)
         options = {
             "maxmemory": f"{self.sizes.maxmemory}mb",
@@ -185,7 +197,10 @@ class Site:
     def launch(self, node, memory_factor=1):
         with self.lock:
             node.factor = memory_factor
-            node.prefix = ("prlimit", f"--data={node.limit_bytes()}")
+            if self.has_containers:
+                node.resize(self.sizes.container * memory_factor)
+            else:
+                node.prefix = ("prlimit", f"--data={node.limit_bytes()}")
             node.launch()
             node.is_watched, node.engine = True, None
             if self.nodes == [node] and node.outage is None:
@@ -199,6 +214,12 @@ class Site:
         elif (code := node.terminate()) != 0:
             self.journal.record("processes", "no clean stop", f"{node}: exit code {code}: {node.log_text()[-400:]}")
 
+    def disk_bytes(self, node):
+        """Only a file system of its own also shows the files of a node that have no name."""
+        if self.has_containers:
+            return sum(it.stat().st_size for it in node.data.rglob("*"))
+        return shutil.disk_usage(node.data.parent).used
+
     def addresses(self):
         return ",".join(node.address for node in self.nodes)
 
@@ -211,7 +232,7 @@ class Site:
 
     def tool(self, name, *arguments):
         """Runs a tool of the operator, which must succeed."""
-        return run(marline_binary(), name, *self.access("admin"), *arguments, timeout=WAIT_SECONDS)
+        return run(*self.limited(marline_binary()), name, *self.access("admin"), *arguments, timeout=WAIT_SECONDS)
 
     def client(self, user, **options):
         """A client of the balancer."""
@@ -295,6 +316,7 @@ class Site:
                 service.kill()
             for node in self.created:
                 self.remove(node)
+        self.containers.close()
 
     def remove(self, node):
         """Ends a node and its engine, keeps its log, and removes its file system."""
@@ -308,7 +330,8 @@ class Site:
         node.kill()
         with contextlib.suppress(FileNotFoundError):
             shutil.copy(node.home / "log", self.home / f"node-{node.number}.log")
-        subprocess.run(["umount", "--lazy", node.data.parent], check=False)
+        if not self.has_containers:
+            subprocess.run(["umount", "--lazy", node.data.parent], check=False)
         shutil.rmtree(node.home, ignore_errors=True)
 
 

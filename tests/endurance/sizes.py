@@ -25,6 +25,11 @@ class Sizes:
         return self.maxmemory + max(self.maxmemory // 3, 128) + STACK_MEBIBYTES
 
     @property
+    def container(self):
+        """A cgroup also has the SQL engine, whose `sql-memory` is a quarter of it. Unused stacks do not count."""
+        return (self.memory - STACK_MEBIBYTES) * 4 // 3
+
+    @property
     def disk(self):
         data = self.maxmemory
         writes = data * (1 + OTHER_WRITES) * HISTORY_SECONDS / TURNOVER_SECONDS

@@ -45,7 +45,10 @@ class Cursors(Load):
                 (_, *page), cursor = self.client.call("FT.CURSOR", "READ", documents.INDEX, cursor)
             except Failure as failure:
                 # The balancer cannot repeat a read that was in flight: it would skip a page.
-                is_lost = failure.kind == "disconnect" or "cursor not found" in failure.text.lower()
+                is_closed = failure.kind == "disconnect" or "the connection is being closed" in failure.text
+                if is_closed:
+                    self.client.close()
+                is_lost = is_closed or "cursor not found" in failure.text.lower()
                 has_moved = is_large and (was_moving or self.site.spreading == documents.PREFIX)
                 has_gone = running - self.site.running() or self.site.leadership(is_large) != leadership
                 if is_lost and (not leadership or has_gone or has_moved):
