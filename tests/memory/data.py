@@ -19,7 +19,7 @@ FILLER_BYTES = 256 << 10
 # Commands are encoded once with these in place of the numbers of the key and of the batch.
 KEY_NUMBER, BATCH_NUMBER = "@@@@@@", "######"
 # The errors with which a node or the balancer may refuse or delay a valid request.
-REFUSAL = re.compile("OOM|BUSY|CLUSTERDOWN|TRYAGAIN|UNCERTAIN|TIMEOUT")
+REFUSAL = re.compile("OOM|BUSY|CLUSTERDOWN|TRYAGAIN|UNCERTAIN|TIMEOUT|ERR a JSON document has at most")
 
 
 @dataclasses.dataclass(frozen=True)

@@ -13,8 +13,8 @@ from memory.trial import draw
 from support.harness import check, equal
 from support.server import Server
 
-# (seed, case): short trials, one in each place, and one of them with the tools.
-SAMPLE = [(4391, "hget"), (125, "append+set"), (746, "setbit"), (2407, "mget"), (118, "setbit")]
+# (seed, case): short trials, one in each place, and two of them with the tools.
+SAMPLE = [(4391, "hget"), (125, "append+set"), (746, "setbit"), (2407, "mget"), (118, "setbit"), (240, "strlen")]
 
 
 @pytest.fixture(scope="module")

@@ -26,7 +26,7 @@ use crate::disk::{DIRECTORY, Damage, FileInfo, history};
 use crate::shard::meta::CONTINUES;
 use crate::store::cold::blocks::{Cold, read_end, take_cold};
 use crate::store::cold::stub::Stub;
-use crate::store::databases::Databases;
+use crate::store::databases::{Databases, join_piece};
 
 /// Neighbours that are merged if their live values fit into one file.
 const MERGED_FILES_MIN: usize = 8;
@@ -232,9 +232,9 @@ fn read_stubs(
         return Ok(None);
     };
     while let Some(tag) = reader.next(&mut block)? {
-        entries.extend_from_slice(&block);
+        join_piece(&mut entries, &block);
         if tag & CONTINUES == 0 {
-            let taken = take_cold(&entries, &mut |cold| match cold {
+            let taken = take_cold(&mut entries, &mut |cold| match cold {
                 Cold::Entry(entry) => found(entry.stub),
                 Cold::Part(part) => part.stubs().for_each(&mut *found),
             });

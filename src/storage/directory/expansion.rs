@@ -107,7 +107,7 @@ impl Slice {
         };
         let mut lengths = Vec::new();
         let blocks = match expansion.is_gathered {
-            false => expansion.set_aside(&self.blocks, self.is_last, is_wanted)?,
+            false => expansion.set_aside(self.blocks, self.is_last, is_wanted)?,
             true if expansion.stubs.is_empty() => {
                 let bytes = STEP_BYTES.min(file_bytes_max());
                 vec![
@@ -154,18 +154,17 @@ impl Expansion {
 
     fn set_aside(
         &mut self,
-        blocks: &[Vec<u8>],
+        mut blocks: Vec<Vec<u8>>,
         is_last: bool,
         is_wanted: &dyn Fn(&[u8]) -> bool,
     ) -> io::Result<Vec<Vec<u8>>> {
-        let mut others = Vec::new();
-        for block in blocks {
-            let rest = take_cold(block, &mut |cold| match cold {
+        for block in &mut blocks {
+            let taken = take_cold(block, &mut |cold| match cold {
                 _ if !is_wanted(cold.key()) => {}
                 Cold::Entry(entry) => self.stubs.add(entry),
                 Cold::Part(part) => self.parts.add(part),
             });
-            others.push(rest.expect("a snapshot gathers valid blocks"));
+            taken.expect("a snapshot gathers valid blocks");
             self.stubs.save_if_full()?;
             self.parts.save_if_full()?;
         }
@@ -174,7 +173,7 @@ impl Expansion {
             self.parts.end_input()?;
             self.is_gathered = true;
         }
-        Ok(others)
+        Ok(blocks)
     }
 
     /// The entries with the next values, in a block for each of their databases.

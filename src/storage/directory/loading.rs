@@ -19,6 +19,7 @@ use crate::shard::recovery::Recovery;
 use crate::shard::section;
 use crate::shard::state::{LogBudget, SOLE_REPLICA};
 use crate::store::cold::blocks::read_end;
+use crate::store::databases::join_piece;
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::META;
 
@@ -189,9 +190,7 @@ pub fn read_parts(
         loader.begin(part);
         let mut count = 0;
         while let Some(of_part) = tag.filter(|tag| tag & !CONTINUES == u32::from(part.shard)) {
-            // A long string has many blocks. A buffer that doubles would briefly take three times its length.
-            entries.reserve_exact(block.len());
-            entries.extend_from_slice(&block);
+            join_piece(&mut entries, &block);
             let mut loaded = 0;
             if of_part & CONTINUES == 0 {
                 loaded = loader

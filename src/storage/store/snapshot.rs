@@ -53,6 +53,7 @@ use super::structures::table::Table;
 use super::{Entry, Taker};
 use crate::command::binary::{Coded, Malformed, Reader, put_fixed, put_number};
 use crate::command::op::Encoding;
+use crate::config::VALUE_BYTES_MAX;
 use crate::machine::account;
 use crate::shared::{SHARED_BYTES_MIN, Shared};
 use progress::Progress;
@@ -552,6 +553,21 @@ pub(super) fn read_record<'a>(reader: &mut Reader<'a>) -> Result<Record<'a>, Mal
     let field = "the mark of a cold entry";
     let form = form.ok_or(Malformed::Code { field, code })?;
     Ok(Record { key, entry, form })
+}
+
+/// The length that a block has at least, by the head of the entry within which its first piece ends.
+pub(super) fn announced_len(entries: &[u8]) -> Option<usize> {
+    let mut reader = Reader::new(entries);
+    let mut last = entries;
+    while read_record(&mut reader).is_ok() {
+        last = reader.rest();
+    }
+    let mut head = Reader::new(last.get(1..)?);
+    let key_len = usize::try_from(head.key_len().ok()?).ok()?;
+    let value_len = usize::try_from(head.number().ok()?).ok()?;
+    let expiry_len = size_of::<u64>();
+    (value_len <= VALUE_BYTES_MAX)
+        .then(|| entries.len() - head.left() + expiry_len + key_len + value_len)
 }
 
 /// The next entry of a block and its key. A stub is malformed here.

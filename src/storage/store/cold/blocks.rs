@@ -179,30 +179,32 @@ impl<'a> Cold<'a> {
     }
 }
 
-/// Passes the entries with stubs and the parts of collections with chunks to `found`, and returns the block without
-/// them. It may be empty.
+/// Passes the entries with stubs and the parts of collections with chunks to `found`, and removes them from the block.
+/// It may be empty then. It is not copied, because it may have a string that takes a third of the memory.
 ///
 /// # Errors
 /// The block is malformed.
-pub fn take_cold(block: &[u8], found: &mut dyn FnMut(Cold<'_>)) -> Result<Vec<u8>, String> {
+pub fn take_cold(block: &mut Vec<u8>, found: &mut dyn FnMut(Cold<'_>)) -> Result<(), String> {
     let Some((db, entries)) = split_entries(block)? else {
-        return Ok(block.to_vec());
+        return Ok(());
     };
-    let (mut reader, mut others) = (Reader::new(entries), Vec::new());
-    while reader.left() > 0 {
-        let rest = reader.rest();
+    let first = block.len() - entries.len();
+    let (mut next, mut kept_end) = (first, first);
+    while next < block.len() {
+        let mut reader = Reader::new(&block[next..]);
         let record = read_record(&mut reader).map_err(|it| it.to_string())?;
-        let bytes = &rest[..rest.len() - reader.left()];
+        let place = next..block.len() - reader.left();
+        let bytes = &block[place.clone()];
+        next = place.end;
         match record.form {
             Form::Stub(stub) => found(Cold::Entry(ColdEntry { db, stub, bytes })),
             Form::HotPart | Form::Chunks => found(Cold::Part(ChunkedPart { db, bytes, record })),
             Form::Value => {
-                if others.is_empty() {
-                    begin_block(db, &mut others);
-                }
-                others.extend_from_slice(bytes);
+                block.copy_within(place.clone(), kept_end);
+                kept_end += place.len();
             }
         }
     }
-    Ok(others)
+    block.truncate(if kept_end == first { 0 } else { kept_end });
+    Ok(())
 }

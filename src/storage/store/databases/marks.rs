@@ -1,6 +1,8 @@
-//! The first bytes of the blocks of a snapshot, which name their database.
+//! The first bytes of the blocks of a snapshot, which name their database and show the length of a long one.
 
 use crate::config::DATABASES;
+use crate::disk::snapshot_file::BLOCK_BYTES_MAX;
+use crate::store::snapshot::announced_len;
 
 /// First byte of a block that is not from database 0. No entry begins with it, or with a larger one.
 pub(super) const MARK: u8 = 0x80;
@@ -23,6 +25,18 @@ pub(in crate::store) fn split_entries(block: &[u8]) -> Result<Option<(u8, &[u8])
         Some(&first) if first > MARK => Ok(None),
         _ => split_block(block).map(Some),
     }
+}
+
+/// Appends the next piece of a block from a file. The first of several pieces shows how much memory all of them need: a
+/// buffer that grows would briefly hold a long string twice.
+pub fn join_piece(block: &mut Vec<u8>, piece: &[u8]) {
+    let is_first_of_several = block.is_empty() && piece.len() == BLOCK_BYTES_MAX;
+    if is_first_of_several && let Ok(Some((_, entries))) = split_entries(piece) {
+        let mark_len = piece.len() - entries.len();
+        block.reserve_exact(mark_len + announced_len(entries).unwrap_or(0));
+    }
+    block.reserve_exact(piece.len());
+    block.extend_from_slice(piece);
 }
 
 /// Makes a block one of this database, before its entries.
