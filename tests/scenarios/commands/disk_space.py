@@ -6,6 +6,7 @@ import pathlib
 import random
 import time
 
+from support.caps import ulimit
 from support.cluster import Cluster
 from support.deployment import NOSPACE, expect, info, pipeline
 from support.disk import written_to_files
@@ -166,3 +167,30 @@ def keys_that_expire_on_an_idle_node_return_their_space():
         expect(client, ("SAVE", "OK"))
         check(mebibytes_of(node, "snapshot-*") > 90, "the keys have expired before their snapshot")
         eventually(lambda: mebibytes_of(node, "snapshot-*") < 1, "the space is not returned", 120, 0.5)
+
+
+@scenario(only_marline=True, seconds=400)
+def deleting_a_field_of_each_cold_hash_cures_a_full_disk(tmp_path):
+    options = ["--maxmemory", "32mb", "--tiering-size", "10gb"]
+
+    def add_hash(number):
+        return client.call("HSET", number, *(word for field in "abcd" for word in (field, random.randbytes(25_000))))
+
+    with (
+        small_disk(tmp_path, 600) as data,
+        Server(data=data, options=options, prefix=ulimit("data", 224)) as node,
+        node.connect(timeout=120) as client,
+    ):
+        # A snapshot frees the space of the log, so the first errors pass.
+        count = failures = 0
+        while failures < 4:
+            if add_hash(count) == 4:
+                count += 1
+                failures = 0
+            else:
+                failures += 1
+                time.sleep(1)
+        for first in range(0, count, 100):
+            equal(set(pipeline(client, *(("HDEL", it, "a") for it in range(count)[first : first + 100]))), {1})
+        for number in range(count, count + 100):
+            eventually(lambda number=number: add_hash(number) == 4, "the disk stays full", 60)

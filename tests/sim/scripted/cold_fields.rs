@@ -202,14 +202,15 @@ fn deleting_fields_cures_a_full_disk() {
             replies.iter().all(|it| *it == deleted),
             "{fields}: {replies:?}"
         );
-        world.run_for(30 * SECOND);
-        let replies = pipeline(&mut world, 1, (count..count + 20).map(write));
-        let files = Vec::from_iter(world.files(1).into_iter().map(|it| (it.0, it.1.len())));
-        assert!(
-            replies.iter().all(|it| it == "4"),
-            "{fields} of {count}/{step}: {}, with {} bytes in memory and {files:?}",
-            replies[19],
-            memory(&world, 1)
-        );
+        for number in count..count + 20 {
+            let is_accepted = |_| {
+                world.run_for(SECOND);
+                world.request(1, &write(number)) == "4"
+            };
+            assert!(
+                (0..30).any(is_accepted),
+                "the disk stays full after {fields} of every {step}"
+            );
+        }
     }
 }

@@ -179,10 +179,15 @@ impl<T: Default + 'static> Engine<T> {
 
     /// Returns whether the keys have been much smaller than their snapshots for a while, and queues their shards.
     fn queue_shrunk(&mut self) -> bool {
+        // A snapshot also shrinks by the values that were spilled since, and further spills may need its space.
+        let pause = match self.lacks_spill_space() {
+            true => RETRY_PAUSE.as_nanos() as Nanos,
+            false => SHRUNK_NANOS,
+        };
         let (snapshots, now) = (&mut self.snapshots, self.clock.now);
         let is_small = snapshots.plan.has_shrunk && !snapshots.is_busy();
         let since = snapshots.shrunk_since.unwrap_or(now);
-        let is_due = is_small && now - since >= SHRUNK_NANOS;
+        let is_due = is_small && now - since >= pause;
         snapshots.shrunk_since = (is_small && !is_due).then_some(since);
         if is_due {
             // Keys also expire in a shard that has no new entries.
