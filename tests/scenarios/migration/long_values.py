@@ -91,3 +91,20 @@ def long_values_of_each_type_are_copied_and_compared_in_parts(tmp_path):
             write(client, change)
             contains(tool("import", target.address, backup, code=1), f'the key "{key}" in database 0 with another')
             write(client, ("DEL", key))
+
+
+@scenario(only_marline=True, seconds=300)
+def a_value_whose_temporary_key_vanishes_between_its_parts_is_not_published(tmp_path):
+    """A cache may evict that key."""
+    for write_part in (("APPEND", "long"), ("RPUSH", "long")):
+        backup = tmp_path / write_part[0]
+        with Server(data="data") as source, source.connect() as client:
+            write(client, *((*write_part, element(number)) for number in range(3_000)))
+            tool("backup", source.address, backup)
+        with Server() as target, target.connect() as client, Tool("import", target.address, backup) as running:
+            while not (names := client.call("KEYS", "marline:part:*")):
+                check(running.process.poll() is None, "the import has ended too early")
+            equal(client.call("DEL", *names), 1)
+            running.process.wait()
+            contains(running.output(), "has evicted it")
+            equal(client.call("DBSIZE"), 0)

@@ -55,6 +55,18 @@ fn id(reply: &Reply) -> Option<Id> {
     Some((ms.parse().ok()?, number.parse().ok()?))
 }
 
+/// The command that returns the number of elements of such a value, or of the bytes of a string.
+pub(super) fn length_command(value: &Value) -> &'static str {
+    match value {
+        Value::String(_) => "STRLEN",
+        Value::List(_) => "LLEN",
+        Value::Set(_) => "SCARD",
+        Value::SortedSet(..) => "ZCARD",
+        Value::Stream(_) => "XLEN",
+        _ => "HLEN",
+    }
+}
+
 /// The id of a stream's entry as an argument.
 pub(super) fn id_text((ms, number): Id) -> String {
     format!("{ms}-{number}")
@@ -146,15 +158,7 @@ impl Pages<'_, '_> {
             }
             found_count += found.element_count();
         }
-        let length_command = match long.outline {
-            Value::String(_) => "STRLEN",
-            Value::List(_) => "LLEN",
-            Value::Set(_) => "SCARD",
-            Value::SortedSet(..) => "ZCARD",
-            Value::Stream(_) => "XLEN",
-            _ => "HLEN",
-        };
-        let length = self.call(length_command, &[], |it| number(&it))?;
+        let length = self.call(length_command(&long.outline), &[], |it| number(&it))?;
         // The length may be less than the count, because fields expire meanwhile.
         let has_further_elements = length > found_count as u64;
         if has_further_elements {

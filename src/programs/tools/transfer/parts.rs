@@ -6,10 +6,11 @@
 use std::time::Instant;
 
 use super::link::{Batch, Link};
-use super::pages::id_text;
+use super::pages::{id_text, length_command};
 use crate::slot;
 use crate::tools::connection::RETRY_TIME;
 use crate::tools::failure::Failure;
+use crate::tools::unix_ms;
 use crate::wire::decode::Value as Reply;
 use crate::wire::rdb::long::LongValue;
 use crate::wire::rdb::value::{ELEMENT_BYTES, Stream, Value};
@@ -18,6 +19,8 @@ use crate::wire::request::{Args, OwnedArgs};
 
 /// Bytes of elements in one command, or one element more.
 const PART_BYTES: usize = 128 * 1024;
+/// A field that expires within this time may have expired by the clock of the target.
+const CLOCK_SKEW_MS: u64 = 600_000;
 /// The longest tag of a temporary key, which stays below the limit of keys.
 const TAG_BYTES_MAX: usize = 65_000;
 
@@ -128,6 +131,7 @@ impl Parts<'_, '_> {
         if let Value::Stream(stream) = value.outline() {
             self.end_stream(stream)?;
         }
+        self.check_length(value)?;
         if let Some(time) = expires_ms {
             self.add(b"PEXPIREAT", [time])?;
         }
@@ -158,17 +162,47 @@ impl Parts<'_, '_> {
     }
 
     fn add_parts(&mut self, long: &LongValue) -> Result<(), Stop> {
-        if matches!(long.outline, Value::String(_)) {
-            // The server allocates the string once. If it grew, the server would need memory for a copy.
-            self.add_elements(&Value::String(vec![0]), long.totals.elements - 1)?;
+        let unreadable = |reason| Stop::Failed(Failure::error(reason));
+        let mut end = long.totals.elements;
+        // The last part of a string comes first, so the server allocates it once, and no later part restores the length
+        // of a key that was evicted.
+        if matches!(long.outline, Value::String(_))
+            && let Some(last) = long.parts().last()
+        {
+            let last = last.map_err(unreadable)?;
+            end -= last.element_count();
+            self.add_elements(&last, end)?;
         }
         let mut position = 0;
         for part in long.parts() {
-            let part = part.map_err(|reason| Stop::Failed(Failure::error(reason)))?;
+            if position == end {
+                break;
+            }
+            let part = part.map_err(unreadable)?;
             self.add_elements(&part, position)?;
             position += part.element_count();
         }
         Ok(())
+    }
+
+    /// Rejects a temporary key that lacks elements: a cache has evicted it, and later parts have created it again.
+    fn check_length(&mut self, value: &Value) -> Result<(), Stop> {
+        let first_expiry_ms = match value {
+            Value::Long(long) => long.totals.earliest_ms,
+            Value::ExpiringHash(_, times) => times.iter().flatten().copied().min(),
+            _ => None,
+        };
+        let command = length_command(value.outline()).as_bytes();
+        self.batch.push(self.db, &[command, self.key]);
+        let length = self.send()?;
+        let may_have_lost_fields =
+            first_expiry_ms.is_some_and(|it| it < unix_ms().cast_unsigned() + CLOCK_SKEW_MS);
+        if length == Reply::Int(value.element_count() as i64) || may_have_lost_fields {
+            return Ok(());
+        }
+        Err(Stop::Rejected(
+            b"the target has evicted it while its parts were written".to_vec(),
+        ))
     }
 
     /// Adds the elements of a value, or of a part that follows `position` elements.
