@@ -27,6 +27,10 @@ const PAUSE_NANOS_PER_KEY: Nanos = 1_000;
 const PAUSE_NANOS_MIN: Nanos = 100_000_000;
 /// The pause after a search whose values all had uncommitted writes, or have changed.
 const BUSY_NANOS: Nanos = 10_000_000;
+/// On a full disk, writes wait for space until so long after the last spill.
+const STALL_NANOS: Nanos = 20_000_000_000;
+/// A spill on a full disk has at least this part of the usual bytes.
+const RELOADED_DIVISOR: usize = 64;
 /// After so many searches without a stub, a shard counts as exhausted.
 const FUTILE_SEARCHES_MAX: u32 = 50;
 
@@ -73,7 +77,8 @@ impl<T: Default + 'static> Engine<T> {
     /// Compares the free space with what a spill needs. Returns whether it suffices.
     fn measure_spill_space(&mut self) -> bool {
         let free = self.snapshots.files().and_then(|it| it.disk.free_bytes());
-        let (free, needed) = (free.unwrap_or(u64::MAX), self.spill_space_bytes());
+        let free = free.unwrap_or(u64::MAX);
+        let needed = self.spill_space_bytes();
         self.spills.has_reserve = free >= needed / 2;
         free >= needed
     }
@@ -82,7 +87,14 @@ impl<T: Default + 'static> Engine<T> {
     /// loads its hash, so the node would otherwise fill its memory, and need ever more space for its next snapshot. The
     /// former copies of those values are dead, and compaction returns their space.
     fn may_spill_reloaded(&self) -> bool {
-        self.spills.reloaded_bytes > 0 && self.spills.has_reserve && !self.log.is_full()
+        self.owes_spills() && self.spills.has_reserve
+    }
+
+    /// Whether writes have loaded enough for a spill. A search for fewer bytes could not judge its shard. While the log
+    /// is full, snapshots need all space.
+    fn owes_spills(&self) -> bool {
+        self.spills.reloaded_bytes >= spill_bytes_max().div_ceil(RELOADED_DIVISOR)
+            && !self.log.is_full()
     }
 
     /// Whether the disk lets spills continue, now or after the snapshots and the compaction that are in progress.
@@ -94,8 +106,9 @@ impl<T: Default + 'static> Engine<T> {
         let is_freeing = self.snapshots.is_busy()
             || self.tiering.is_compacting
             || self.tiering.tiers.values().any(frees_space);
-        // While the log is full, snapshots may fail again and again.
-        self.spills.reloaded_bytes > 0 && is_freeing && !self.log.is_full()
+        // A snapshot may itself wait, as for a transfer to a slow follower.
+        let has_stalled = self.clock.now > self.spills.written_at + STALL_NANOS;
+        self.owes_spills() && is_freeing && !has_stalled
     }
 
     /// Begins a spill of so many bytes unless one is running, or continues its search. Returns true if that has to
@@ -253,6 +266,7 @@ impl<T: Default + 'static> Engine<T> {
         }
         let bytes = file.value_bytes as usize;
         self.spills.reloaded_bytes = self.spills.reloaded_bytes.saturating_sub(bytes);
+        self.spills.written_at = self.clock.now;
         tier.expected_bytes += bytes;
         tier.values.add_spill(file);
         let store = self.keyspace.shard_mut(shard).store_mut();

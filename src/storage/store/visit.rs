@@ -192,8 +192,10 @@ impl<'d, 'k> Visit<'d, 'k> {
     /// Removes a hash whose fields have all expired.
     #[cold]
     fn remove_emptied(&mut self) {
-        let stored = self.stored().filter(|_| self.fields.is_some());
-        let entry = stored.and_then(StoredKey::try_read);
+        let entry = match self.fields {
+            Some(_) => self.stored().and_then(StoredKey::try_read),
+            None => None,
+        };
         let names = entry.map(|entry| View::of(entry).at(self.at_ms).expired_names(usize::MAX));
         self.remove(Event::HExpired);
         self.add_fields(Event::HExpired, names);

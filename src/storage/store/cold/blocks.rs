@@ -189,7 +189,8 @@ pub fn take_cold(block: &mut Vec<u8>, found: &mut dyn FnMut(Cold<'_>)) -> Result
         return Ok(());
     };
     let first = block.len() - entries.len();
-    let (mut next, mut kept_end) = (first, first);
+    let mut next = first;
+    let mut kept_end = first;
     while next < block.len() {
         let mut reader = Reader::new(&block[next..]);
         let record = read_record(&mut reader).map_err(|it| it.to_string())?;

@@ -319,7 +319,7 @@ impl ChunkSource for ValueCache {
         })
     }
 
-    fn on_loaded(&self, chunk: &Chunk) {
-        self.count_load(chunk.stub.len, true);
+    fn on_loaded(&self, chunk: &Chunk, is_for_write: bool) {
+        self.count_load(chunk.stub.len, is_for_write);
     }
 }

@@ -111,9 +111,14 @@ impl Databases {
                 Captured::of(&mut store.dict, key).and_then(|it| it.for_index(definition));
             document.is_some_and(|it| {
                 // The index saves the read of a cold value, but does not know what is left after an expiry.
-                let whole = it.cold().filter(|_| it.whole_until_ms() >= at_ms);
-                let known = whole.and_then(|_| store.dict.is_found(definition, key));
-                known.unwrap_or_else(|| blocking(|| is_document(key, &*it)))
+                let is_whole = it.whole_until_ms() >= at_ms;
+                if is_whole
+                    && it.cold().is_some()
+                    && let Some(is_found) = store.dict.is_found(definition, key)
+                {
+                    return is_found;
+                }
+                blocking(|| is_document(key, &*it))
             })
         });
         (keys, cursor)

@@ -89,7 +89,7 @@ pub(in crate::store) trait ChunkSource: Any + Send + Sync {
     fn fetch(&self, chunk: &Chunk, encoding: Encoding, bypasses_cache: bool) -> Tree;
 
     /// A write has replaced a chunk by leaves.
-    fn on_loaded(&self, chunk: &Chunk);
+    fn on_loaded(&self, chunk: &Chunk, is_for_write: bool);
 }
 
 /// What a tree with chunks has besides its nodes.

@@ -157,7 +157,8 @@ impl FirstNode {
 
     /// Takes the next entry. Returns false if that begins the second node.
     pub(super) fn add(&mut self, record: &[u8]) -> bool {
-        let (id, words) = (id_at(record, 0), Records(&record[ID_BYTES..]));
+        let id = id_at(record, 0);
+        let words = Records(&record[ID_BYTES..]);
         let is_within = self
             .node
             .as_ref()

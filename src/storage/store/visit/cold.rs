@@ -80,7 +80,7 @@ impl Visit<'_, '_> {
         let place = place.expect("a tree is outside of the pages");
         let mut large = heap.take_large(place);
         for position in positions {
-            large.items.load(position);
+            large.items.load(position, false);
         }
         heap.give_large(place, large);
         // Its middle is in use, so it is not spilled before other values.

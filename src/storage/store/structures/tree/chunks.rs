@@ -243,20 +243,20 @@ impl Tree {
     /// Loads the chunk that has both the record with this number and the one before it, if there is one.
     fn load_around(&mut self, index: usize) {
         if index < self.len() && self.span_at(index).positions.start < index {
-            self.load(index);
+            self.load(index, true);
         }
     }
 
     /// Replaces the chunk with record number `index` by leaves, if that is cold.
     #[cold]
-    pub(in crate::store) fn load(&mut self, index: usize) {
+    pub(in crate::store) fn load(&mut self, index: usize, is_for_write: bool) {
         let span = self.span_at(index);
         let (positions, Some(chunk)) = (span.positions, span.chunk.cloned()) else {
             return;
         };
         let records = self.fetch(&chunk);
         assert_eq!((records.len(), records.bytes), (chunk.len, chunk.bytes()));
-        self.cold_part().source.on_loaded(&chunk);
+        self.cold_part().source.on_loaded(&chunk, is_for_write);
         let mut leaves = Vec::new();
         records
             .root

@@ -25,7 +25,7 @@ impl Tree {
     /// Replaces a record.
     pub(in crate::store) fn replace(&mut self, index: usize, record: Parts<'_>) {
         if self.has_chunks() {
-            self.load(index);
+            self.load(index, true);
         }
         self.put(&self.cursor(index..index + 1), record);
     }
