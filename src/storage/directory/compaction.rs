@@ -26,7 +26,7 @@ use crate::disk::{DIRECTORY, Damage, FileInfo, history};
 use crate::shard::meta::CONTINUES;
 use crate::store::cold::blocks::{Cold, read_end, take_cold};
 use crate::store::cold::stub::Stub;
-use crate::store::databases::{Databases, join_piece};
+use crate::store::databases::{Databases, long_entry};
 
 /// Neighbours that are merged if their live values fit into one file.
 const MERGED_FILES_MIN: usize = 8;
@@ -231,9 +231,24 @@ fn read_stubs(
     let Some(end) = reader.next(&mut block)?.and_then(|_| read_end(&block)) else {
         return Ok(None);
     };
+    // The rest of a long string. It is not kept: a backup may have a copy of it at the same time.
+    let mut skipped_bytes = 0;
     while let Some(tag) = reader.next(&mut block)? {
-        join_piece(&mut entries, &block);
-        if tag & CONTINUES == 0 {
+        let first = block.len().min(skipped_bytes);
+        skipped_bytes -= first;
+        entries.extend_from_slice(&block[first..]);
+        if tag & CONTINUES != 0 {
+            if let Some(entry) = long_entry(&entries) {
+                skipped_bytes = entry.end - entries.len();
+                entries.truncate(entry.start);
+            }
+        } else if skipped_bytes > 0 {
+            return Err(Damage::new(
+                name,
+                reader.position(),
+                "a block ends within a value",
+            ));
+        } else {
             let taken = take_cold(&mut entries, &mut |cold| match cold {
                 Cold::Entry(entry) => found(entry.stub),
                 Cold::Part(part) => part.stubs().for_each(&mut *found),

@@ -38,8 +38,8 @@ use super::sessions::transaction::OpenTransaction;
 use super::sessions::{self, Sessions};
 use super::undo::undo_log::{COMMITTED, Mark};
 use super::{Entry, HashSeed, KeyHash, Source, Stamp, Taker};
-pub use marks::join_piece;
 use marks::{begin_block, split_block};
+pub use marks::{join_piece, long_entry};
 
 /// First byte of a block with the definition of an index.
 pub(super) const INDEX_MARK: u8 = 0x83;

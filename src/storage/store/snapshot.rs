@@ -40,6 +40,7 @@
 mod progress;
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use super::cold::chunk::{Chunk, may_have_chunks};
 use super::cold::stub::Stub;
@@ -555,19 +556,28 @@ pub(super) fn read_record<'a>(reader: &mut Reader<'a>) -> Result<Record<'a>, Mal
     Ok(Record { key, entry, form })
 }
 
-/// The length that a block has at least, by the head of the entry within which its first piece ends.
-pub(super) fn announced_len(entries: &[u8]) -> Option<usize> {
+/// The place of the entry within which these entries end, if it has a value: it is then no stub and has no chunks.
+pub(super) fn unfinished_entry(entries: &[u8]) -> Option<Range<usize>> {
     let mut reader = Reader::new(entries);
     let mut last = entries;
     while read_record(&mut reader).is_ok() {
         last = reader.rest();
     }
-    let mut head = Reader::new(last.get(1..)?);
+    let mut head = Reader::new(last);
+    let flags = head
+        .byte()
+        .ok()
+        .filter(|it| !(STUB..=CHUNKS).contains(it))?;
     let key_len = usize::try_from(head.key_len().ok()?).ok()?;
     let value_len = usize::try_from(head.number().ok()?).ok()?;
-    let expiry_len = size_of::<u64>();
-    (value_len <= VALUE_BYTES_MAX)
-        .then(|| entries.len() - head.left() + expiry_len + key_len + value_len)
+    if flags & EXPIRY != 0 {
+        head.time().ok()?;
+    }
+    if value_len > VALUE_BYTES_MAX {
+        return None;
+    }
+    let end = entries.len() - head.left() + key_len + value_len;
+    (end > entries.len()).then_some(entries.len() - last.len()..end)
 }
 
 /// The next entry of a block and its key. A stub is malformed here.

@@ -401,6 +401,35 @@ fn no_plan_follows_from_a_received_snapshot_that_has_replaced_the_one_with_stubs
 }
 
 #[test]
+fn compaction_finds_the_stubs_around_strings_that_exceed_a_block() {
+    let lines = Vec::from_iter((0..300).map(|it| format!("SET k{it} {it:0100}")));
+    let (mut keyspace, mut background) = cold_keyspace(&lines);
+    for line in [
+        "SETRANGE a 17000000 x",
+        "SETRANGE b 40000000 x",
+        "EXPIRE b 1000",
+        "DEL k1",
+    ] {
+        run(&mut keyspace, &(0, line.into()), AT_MS, View::Latest);
+    }
+    commit(&mut keyspace);
+    let digest = digest(&keyspace, AT_MS);
+    background.begin_saving(
+        &mut keyspace,
+        Moment {
+            at_ms: AT_MS,
+            digest,
+        },
+    );
+    while background.saving.is_some() {
+        background.save(&mut keyspace);
+    }
+    // This compares the snapshot with that digest.
+    background.compact();
+    assert!(background.rewrites > 0);
+}
+
+#[test]
 fn an_uncommitted_copy_keeps_its_value_although_its_source_is_loaded() {
     let (mut keyspace, mut background) = cold_keyspace(&[format!("SET a {}", "v".repeat(100))]);
     let committed = digest(&keyspace, AT_MS);

@@ -174,7 +174,12 @@ fn such_hashes_go_cold_only_when_no_member_can_be_downgraded() {
 fn deleting_fields_cures_a_full_disk() {
     // The fields that are deleted of each hash, and the part of the hashes.
     for (fields, step) in [("a", 1), ("a b c", 1), ("a b c", 3), ("a b c d", 4)] {
-        let mut world = tiered(plan(1), 100 << 20);
+        // As on a real node, a segment of the log is a fraction of the ballast.
+        let plan = Plan {
+            segment_bytes: 64 << 10,
+            ..plan(1)
+        };
+        let mut world = tiered(plan, 100 << 20);
         let write = |it: usize| {
             let [a, b, c, d] = [0, 1, 2, 3].map(|field| value(4 * it + field));
             format!("HSET hash{it} a {a} b {b} c {c} d {d}")

@@ -1,8 +1,10 @@
 //! The first bytes of the blocks of a snapshot, which name their database and show the length of a long one.
 
+use std::ops::Range;
+
 use crate::config::DATABASES;
 use crate::disk::snapshot_file::BLOCK_BYTES_MAX;
-use crate::store::snapshot::announced_len;
+use crate::store::snapshot::unfinished_entry;
 
 /// First byte of a block that is not from database 0. No entry begins with it, or with a larger one.
 pub(super) const MARK: u8 = 0x80;
@@ -27,13 +29,19 @@ pub(in crate::store) fn split_entries(block: &[u8]) -> Result<Option<(u8, &[u8])
     }
 }
 
+/// The place in its block of the entry with a long value within which the first pieces of that block end.
+pub fn long_entry(pieces: &[u8]) -> Option<Range<usize>> {
+    let (_, entries) = split_entries(pieces).ok()??;
+    let mark_len = pieces.len() - entries.len();
+    unfinished_entry(entries).map(|it| mark_len + it.start..mark_len + it.end)
+}
+
 /// Appends the next piece of a block from a file. The first of several pieces shows how much memory all of them need: a
 /// buffer that grows would briefly hold a long string twice.
 pub fn join_piece(block: &mut Vec<u8>, piece: &[u8]) {
     let is_first_of_several = block.is_empty() && piece.len() == BLOCK_BYTES_MAX;
-    if is_first_of_several && let Ok(Some((_, entries))) = split_entries(piece) {
-        let mark_len = piece.len() - entries.len();
-        block.reserve_exact(mark_len + announced_len(entries).unwrap_or(0));
+    if is_first_of_several && let Some(entry) = long_entry(piece) {
+        block.reserve_exact(entry.end);
     }
     block.reserve_exact(piece.len());
     block.extend_from_slice(piece);
