@@ -27,7 +27,7 @@ const PAUSE_NANOS_PER_KEY: Nanos = 1_000;
 const PAUSE_NANOS_MIN: Nanos = 100_000_000;
 /// The pause after a search whose values all had uncommitted writes, or have changed.
 const BUSY_NANOS: Nanos = 10_000_000;
-/// On a full disk, writes wait for space until so long after the last spill.
+/// On a full disk, writes wait for space until so long after the last spill, or after the first load.
 const STALL_NANOS: Nanos = 20_000_000_000;
 /// A spill on a full disk has at least this part of the usual bytes.
 const RELOADED_DIVISOR: usize = 64;
@@ -87,14 +87,24 @@ impl<T: Default + 'static> Engine<T> {
     /// loads its hash, so the node would otherwise fill its memory, and need ever more space for its next snapshot. The
     /// former copies of those values are dead, and compaction returns their space.
     fn may_spill_reloaded(&self) -> bool {
-        self.owes_spills() && self.spills.has_reserve
+        // While the log is full, snapshots need all space.
+        self.owes_spills() && self.spills.has_reserve && !self.log.is_full()
     }
 
-    /// Whether writes have loaded enough for a spill. A search for fewer bytes could not judge its shard. While the log
-    /// is full, snapshots need all space.
+    /// Whether writes have loaded enough for a spill. A search for fewer bytes could not judge its shard.
     fn owes_spills(&self) -> bool {
         self.spills.reloaded_bytes >= spill_bytes_max().div_ceil(RELOADED_DIVISOR)
-            && !self.log.is_full()
+    }
+
+    /// Counts the bytes of values that writes have loaded.
+    pub(super) fn count_reloaded(&mut self, bytes: usize) {
+        if !self.lacks_spill_space() {
+            return;
+        }
+        if !self.owes_spills() {
+            self.spills.progressed_at = self.clock.now;
+        }
+        self.spills.reloaded_bytes += bytes;
     }
 
     /// Whether the disk lets spills continue, now or after the snapshots and the compaction that are in progress.
@@ -107,14 +117,14 @@ impl<T: Default + 'static> Engine<T> {
             || self.tiering.is_compacting
             || self.tiering.tiers.values().any(frees_space);
         // A snapshot may itself wait, as for a transfer to a slow follower.
-        let has_stalled = self.clock.now > self.spills.written_at + STALL_NANOS;
+        let has_stalled = self.clock.now > self.spills.progressed_at + STALL_NANOS;
         self.owes_spills() && is_freeing && !has_stalled
     }
 
     /// Begins a spill of so many bytes unless one is running, or continues its search. Returns true if that has to
     /// go on in the next turn.
     pub fn spill(&mut self, bytes: usize) -> bool {
-        if self.spills.lacks_space {
+        if self.lacks_spill_space() {
             // That counts the loads of this turn.
             self.configure_caches();
         }
@@ -159,6 +169,8 @@ impl<T: Default + 'static> Engine<T> {
     pub(super) fn check_spill_space(&mut self) {
         if self.spills.lacks_space && self.measure_spill_space() {
             self.spills.lacks_space = false;
+        }
+        if !self.lacks_spill_space() {
             self.spills.reloaded_bytes = 0;
         }
     }
@@ -266,7 +278,7 @@ impl<T: Default + 'static> Engine<T> {
         }
         let bytes = file.value_bytes as usize;
         self.spills.reloaded_bytes = self.spills.reloaded_bytes.saturating_sub(bytes);
-        self.spills.written_at = self.clock.now;
+        self.spills.progressed_at = self.clock.now;
         tier.expected_bytes += bytes;
         tier.values.add_spill(file);
         let store = self.keyspace.shard_mut(shard).store_mut();

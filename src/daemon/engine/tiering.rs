@@ -77,6 +77,7 @@ impl<T: Default + 'static> Engine<T> {
     /// Divides the bytes of the caches by the cold bytes of the shards.
     pub(super) fn configure_caches(&mut self) {
         let (all, tiering) = (self.keyspace.cold().bytes.max(1), &mut self.tiering);
+        let mut written_bytes = 0;
         for store in self.keyspace.replicas().map(Shard::store) {
             if let Some(cache) = store.value_cache() {
                 let share = tiering.cache_bytes as u128 * store.cold().bytes as u128 / all as u128;
@@ -86,11 +87,10 @@ impl<T: Default + 'static> Engine<T> {
                 tiering.counts.loaded += counts.loads;
                 self.cold_reads.count += counts.document_reads;
                 tiering.replayed_bytes += counts.replayed_bytes;
-                if self.spills.lacks_space {
-                    self.spills.reloaded_bytes += counts.written_bytes;
-                }
+                written_bytes += counts.written_bytes;
             }
         }
+        self.count_reloaded(written_bytes);
     }
 
     /// The value files and the caches. The counters are those of the last tick.

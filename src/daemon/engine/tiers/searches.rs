@@ -40,8 +40,8 @@ pub(in crate::engine) struct Spills {
     pub(in crate::engine) lacks_space: bool,
     /// The bytes of the values that writes have loaded since then, and that no spill has made up for.
     pub(in crate::engine) reloaded_bytes: usize,
-    /// When the last spill has ended.
-    pub(in crate::engine) written_at: Nanos,
+    /// When the last spill has ended, or those loads have begun.
+    pub(in crate::engine) progressed_at: Nanos,
     /// Whether half of the space for a spill was free at the last check.
     pub(in crate::engine) has_reserve: bool,
     /// Whether hashes with expiring fields stay in memory, because this node may still be downgraded.
