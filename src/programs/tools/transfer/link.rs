@@ -25,6 +25,8 @@ use crate::wire::encode::encode_request;
 pub(in crate::tools) const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 pub(in crate::tools) const RETRY_PAUSE: Duration = Duration::from_millis(200);
 const WINDOW_BYTES: usize = 256 * 1024;
+/// Bytes of the length and the line ends of an argument or a request.
+const FRAMING_BYTES_MAX: usize = 16;
 const WINDOW_COMMANDS: usize = 1000;
 const BATCH_WINDOWS: usize = 8;
 
@@ -38,6 +40,9 @@ pub(in crate::tools) struct Batch {
 impl Batch {
     pub(in crate::tools) fn push(&mut self, db: u8, words: &[&[u8]]) {
         let begin = self.bytes.len();
+        // The buffer would otherwise double for the bytes that follow a long value.
+        let bytes: usize = words.iter().map(|it| it.len() + FRAMING_BYTES_MAX).sum();
+        self.bytes.reserve(FRAMING_BYTES_MAX + bytes);
         encode_request(words, &mut self.bytes);
         self.commands.push((db, begin..self.bytes.len()));
     }
