@@ -9,11 +9,11 @@ mod named;
 pub mod compact;
 pub mod config;
 pub mod date;
-pub mod machine;
 pub mod pulse;
 pub mod release;
 pub mod shared;
 pub mod testing;
 pub mod text;
 // L2
+pub mod machine;
 pub mod secrets;

@@ -26,7 +26,8 @@ use crate::disk::{DIRECTORY, Damage, FileInfo, history};
 use crate::shard::meta::CONTINUES;
 use crate::store::cold::blocks::{Cold, read_end, take_cold};
 use crate::store::cold::stub::Stub;
-use crate::store::databases::{Databases, long_entry};
+use crate::store::databases::Databases;
+use crate::store::databases::marks::long_entry;
 
 /// Neighbours that are merged if their live values fit into one file.
 const MERGED_FILES_MIN: usize = 8;

@@ -19,7 +19,7 @@ use crate::shard::recovery::Recovery;
 use crate::shard::section;
 use crate::shard::state::{LogBudget, SOLE_REPLICA};
 use crate::store::cold::blocks::read_end;
-use crate::store::databases::join_piece;
+use crate::store::databases::marks::join_piece;
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::META;
 

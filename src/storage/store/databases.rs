@@ -15,7 +15,7 @@
 //! that they had when it began.
 
 mod changes;
-pub(super) mod marks;
+pub(crate) mod marks;
 
 use std::collections::VecDeque;
 
@@ -39,7 +39,6 @@ use super::sessions::{self, Sessions};
 use super::undo::undo_log::{COMMITTED, Mark};
 use super::{Entry, HashSeed, KeyHash, Source, Stamp, Taker};
 use marks::{begin_block, split_block};
-pub use marks::{join_piece, long_entry};
 
 /// First byte of a block with the definition of an index.
 pub(super) const INDEX_MARK: u8 = 0x83;

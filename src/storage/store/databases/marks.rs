@@ -30,7 +30,7 @@ pub(in crate::store) fn split_entries(block: &[u8]) -> Result<Option<(u8, &[u8])
 }
 
 /// The place in its block of the entry with a long value within which the first pieces of that block end.
-pub fn long_entry(pieces: &[u8]) -> Option<Range<usize>> {
+pub(crate) fn long_entry(pieces: &[u8]) -> Option<Range<usize>> {
     let (_, entries) = split_entries(pieces).ok()??;
     let mark_len = pieces.len() - entries.len();
     unfinished_entry(entries).map(|it| mark_len + it.start..mark_len + it.end)
@@ -38,7 +38,7 @@ pub fn long_entry(pieces: &[u8]) -> Option<Range<usize>> {
 
 /// Appends the next piece of a block from a file. The first of several pieces shows how much memory all of them need: a
 /// buffer that grows would briefly hold a long string twice.
-pub fn join_piece(block: &mut Vec<u8>, piece: &[u8]) {
+pub(crate) fn join_piece(block: &mut Vec<u8>, piece: &[u8]) {
     let is_first_of_several = block.is_empty() && piece.len() == BLOCK_BYTES_MAX;
     if is_first_of_several && let Some(entry) = long_entry(piece) {
         block.reserve_exact(entry.end);
