@@ -5,13 +5,13 @@ use std::sync::{Arc, OnceLock};
 
 use datafusion::common::{Result, plan_err};
 use datafusion::execution::DiskManager;
-use datafusion::execution::memory_pool::FairSpillPool;
 use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
 use datafusion_distributed::Worker;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::channels::Channels;
 use crate::config::Config;
+use crate::pool::Pool;
 use crate::postgres::tls::Certificates;
 use crate::spills::Spills;
 
@@ -46,7 +46,7 @@ impl Engine {
     /// # Errors
     /// A file for TLS cannot be read.
     pub fn new(config: Config) -> Result<Engine, Box<dyn Error>> {
-        let pool = FairSpillPool::new(config.memory / 3 * 2);
+        let pool = Pool::new(config.memory / 3 * 2);
         let spills = Arc::new(Spills::new(&config));
         let runtime = RuntimeEnvBuilder::new()
             .with_memory_pool(Arc::new(pool))

@@ -48,6 +48,7 @@ mod output;
 mod parquet;
 mod partitions;
 mod plan;
+mod pool;
 mod postgres;
 mod query;
 mod repeats;
