@@ -38,6 +38,7 @@ use crate::directory::opening::{self, kernel_entropy};
 use crate::disk::real::Lock;
 use crate::machine::account::Account;
 use crate::machine::allocator::SPARING_VARIABLES;
+use crate::machine::mappings;
 use crate::machine::systemd;
 use crate::machine::usage::Memory;
 use crate::node::Node;
@@ -151,6 +152,7 @@ pub fn run(args: &[String]) -> ! {
     if options.encryption_keys.is_some() {
         prevent_core_dumps();
     }
+    mappings::guard();
     LazyLock::force(&EXECUTABLE);
     failpoint::set_exit(|reason, sequel| {
         log::error!("{reason}");

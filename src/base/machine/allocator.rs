@@ -51,6 +51,15 @@ pub struct SizeClass {
     pub page_bytes: usize,
 }
 
+/// The numbers of the allocator's runs of consecutive pages.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Runs {
+    /// Those that have allocations.
+    pub used: usize,
+    /// The free ones that it has not returned.
+    pub free: usize,
+}
+
 /// Registers the global allocator, which counts the requested bytes. The binary declares it: a library that did would
 /// force it on every program that only wants the client.
 pub fn register(allocator: &'static Cap<Allocator>) {
@@ -120,10 +129,42 @@ pub fn rounded(bytes: usize) -> usize {
     bytes.next_multiple_of((bytes.next_power_of_two() / 8).max(STEP_BYTES_MIN))
 }
 
-/// Returns free pages to the system now, instead of within ten seconds.
+/// Asks the allocator, which takes about a tenth of a millisecond. The allocator of the C library reports nothing.
+pub(super) fn runs() -> Runs {
+    #[cfg(feature = "jemalloc")]
+    if let Some(Ok(runs)) = ALLOCATOR.get().map(|_| jemalloc::runs()) {
+        return runs;
+    }
+    Runs::default()
+}
+
+/// Whether each run that the allocator returns is unmapped, as with the [`SPARING_VARIABLES`].
+pub(super) fn unmaps_free_pages() -> bool {
+    #[cfg(feature = "jemalloc")]
+    if let Some(Ok(retains)) = ALLOCATOR.get().map(|_| jemalloc::retains()) {
+        return !retains;
+    }
+    false
+}
+
+/// Stops or resumes the returning of free pages within ten seconds. Allocations of 8 MiB or more are always returned.
+/// Returns whether that is a change.
+#[cfg_attr(not(feature = "jemalloc"), expect(unused_variables))]
+pub(super) fn keep_free_pages(keeps: bool) -> bool {
+    #[cfg(feature = "jemalloc")]
+    if let Some(Ok(has_kept)) = ALLOCATOR.get().map(|_| jemalloc::pause_decay(keeps)) {
+        return has_kept != keeps;
+    }
+    false
+}
+
+/// Returns free pages to the system now, instead of within ten seconds, as far as the [mappings](super::mappings)
+/// suffice.
 pub fn return_free_pages() {
     #[cfg(feature = "jemalloc")]
-    if let Some(Err(error)) = ALLOCATOR.get().map(|_| jemalloc::purge()) {
+    if ALLOCATOR.get().is_some()
+        && let Err(error) = super::mappings::admit_holes(jemalloc::purge)
+    {
         log::warn!("cannot return free memory to the system: {error}");
     }
 }
@@ -148,10 +189,24 @@ pub fn begin_returning_free_pages() {
 
 #[cfg(feature = "jemalloc")]
 mod jemalloc {
-    use tikv_jemalloc_ctl::{Access, AsName, Result, arenas, epoch, stats, thread};
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use tikv_jemalloc_ctl::{Access, AsName, Name, Result, arenas, epoch, stats, thread};
 
     thread_local! {
         pub(super) static FREED: Option<thread::ThreadLocal<u64>> = thread::deallocatedp::read().ok();
+    }
+
+    /// The number that stands for the sum of all arenas.
+    const ALL: u32 = 4096;
+
+    static IS_PAUSED: AtomicBool = AtomicBool::new(false);
+
+    fn read<T: Copy>(name: &str) -> Result<T>
+    where
+        Name: Access<T>,
+    {
+        name.name().read()
     }
 
     pub(super) fn excess() -> Result<super::Excess> {
@@ -168,17 +223,15 @@ mod jemalloc {
     }
 
     pub(super) fn size_classes() -> Result<Vec<super::SizeClass>> {
-        /// The number that stands for the sum of all arenas.
-        const ALL: u32 = 4096;
-        let read = |name: String| -> Result<usize> { name.name().read() };
         let count: u32 = "arenas.nbins\0".name().read()?;
         let class = |bin: u32| {
-            let bytes = read(format!("arenas.bin.{bin}.size\0"))?;
-            let slabs = read(format!("stats.arenas.{ALL}.bins.{bin}.curslabs\0"))?;
+            let bytes: usize = read(&format!("arenas.bin.{bin}.size\0"))?;
+            let slabs: usize = read(&format!("stats.arenas.{ALL}.bins.{bin}.curslabs\0"))?;
             Ok(super::SizeClass {
                 bytes,
-                used_bytes: bytes * read(format!("stats.arenas.{ALL}.bins.{bin}.curregs\0"))?,
-                page_bytes: slabs * read(format!("arenas.bin.{bin}.slab_size\0"))?,
+                used_bytes: bytes
+                    * read::<usize>(&format!("stats.arenas.{ALL}.bins.{bin}.curregs\0"))?,
+                page_bytes: slabs * read::<usize>(&format!("arenas.bin.{bin}.slab_size\0"))?,
             })
         };
         (0..count).map(class).collect()
@@ -189,13 +242,68 @@ mod jemalloc {
         "thread.tcache.enabled\0".name().update(is_enabled)
     }
 
-    /// An arena whose decay time is set to 0 returns all of its free pages. One that was never used has no settings.
-    pub(super) fn purge() -> Result<()> {
-        let usual: isize = "opt.dirty_decay_ms\0".name().read()?;
-        for arena in 0..arenas::narenas::read()? {
-            let name = format!("arena.{arena}.dirty_decay_ms\0");
+    pub(super) fn runs() -> Result<super::Runs> {
+        epoch::advance()?;
+        let large = |count: &str| read::<u64>(&format!("stats.arenas.{ALL}.large.{count}\0"));
+        let mut runs = super::Runs {
+            used: large("nmalloc")?.saturating_sub(large("ndalloc")?) as usize,
+            free: 0,
+        };
+        let bins: u32 = "arenas.nbins\0".name().read()?;
+        for bin in 0..bins {
+            runs.used += read::<usize>(&format!("stats.arenas.{ALL}.bins.{bin}.curslabs\0"))?;
+        }
+        // The runs of later classes have 8 MiB or more, so they are few.
+        const CLASSES: u32 = 40;
+        for class in 0..CLASSES {
+            runs.free += read::<usize>(&format!("stats.arenas.{ALL}.extents.{class}.ndirty\0"))?;
+        }
+        Ok(runs)
+    }
+
+    pub(super) fn retains() -> Result<bool> {
+        "opt.retain\0".name().read()
+    }
+
+    /// The number of the arena for allocations of 8 MiB or more. The others precede it.
+    fn huge_arena() -> Result<u32> {
+        "opt.narenas\0".name().read()
+    }
+
+    /// The setting of an arena for the time in which it returns free pages. One that was never used has none.
+    fn decay_of(arena: u32) -> String {
+        format!("arena.{arena}.dirty_decay_ms\0")
+    }
+
+    /// The decay time that an arena should have now.
+    fn wanted_decay(arena: u32) -> Result<isize> {
+        const NEVER: isize = -1;
+        match IS_PAUSED.load(Ordering::Relaxed) && arena < huge_arena()? {
+            true => Ok(NEVER),
+            false => "opt.dirty_decay_ms\0".name().read(),
+        }
+    }
+
+    /// Returns whether the decay was paused before.
+    pub(super) fn pause_decay(is_paused: bool) -> Result<bool> {
+        let was_paused = IS_PAUSED.swap(is_paused, Ordering::Relaxed);
+        for arena in 0..huge_arena()? {
+            let wanted = wanted_decay(arena)?;
+            // Each change begins the time again.
+            if read::<isize>(&decay_of(arena)).is_ok_and(|it| it != wanted && it != 0) {
+                decay_of(arena).name().write(wanted)?;
+            }
+        }
+        Ok(was_paused)
+    }
+
+    /// An arena whose decay time is set to 0 returns all of its free pages.
+    pub(super) fn purge(includes_small: bool) -> Result<()> {
+        let first = if includes_small { 0 } else { huge_arena()? };
+        for arena in first..arenas::narenas::read()? {
+            let name = decay_of(arena);
             if name.name().write(0_isize).is_ok() {
-                name.name().write(usual)?;
+                name.name().write(wanted_decay(arena)?)?;
             }
         }
         Ok(())
