@@ -2,7 +2,7 @@
 //!
 //! Nothing here holds stored keys, so that the balancer and the client can use all of it.
 
-use marline_base::{config, secrets, shared, testing, text};
+use marline_base::{config, machine, secrets, shared, testing, text};
 use marline_net::reactor;
 
 // L1

@@ -50,9 +50,9 @@ class Run:
         self.stack.callback(node.kill)
         return node
 
-    def start(self, node):
+    def start(self, node, role="node"):
         node.launch()
-        self.watch("node", node.process, node.process_log)
+        self.watch(role, node.process, node.process_log)
         node.wait_until_ready()
 
     def kill_nodes(self):
@@ -121,9 +121,19 @@ class Run:
                 data.warm_up(writer, self.trial)
         return f"{writer.refused} commands refused"
 
+    def stop_follower(self):
+        follower = next(it for it in self.cluster.nodes if it is not self.node)
+        next(it for it in self.watched if it.process is follower.process).is_expected_to_run = False
+        follower.kill()
+        return follower
+
     def command(self):
+        absent = self.stop_follower() if self.trial.has_absent_follower else None
         with other_client(self.connect):
             errors = send_case(self.connect, self.trial, self.table, self.node.call("DUMP", "hash"))
+        if absent:
+            absent.start_seconds = WAIT_SECONDS
+            self.start(absent, "follower")
         if self.cluster:
             self.cluster.wait_until_caught_up()
         return f"errors: {sorted(errors)[:3]}"
@@ -158,6 +168,8 @@ class Run:
         self.kill_nodes()
         self.stage("check", lambda: self.tool("check", directory))
         self.stage("export", lambda: self.tool("export", "--incomplete", "--allow-loss", directory, dump))
+        past = ["restore", directory, "--until", "0s", "--incomplete", "--data", self.node.home / "past"]
+        self.stage("restore", lambda: self.tool(*past))
         recovery = ["recover", directory] if self.cluster else ["recover", "--drop-damaged", directory]
         self.stage("recover", lambda: self.tool(*recovery))
         if has_backup:

@@ -42,6 +42,8 @@ class Trial:
     has_snapshot: bool
     # Whether the limits are set by CONFIG SET instead of options. A restore then takes them from the backup.
     has_stored_limits: bool
+    # Whether one follower is down during the case, and catches up afterwards.
+    has_absent_follower: bool
 
     @property
     def budget_mib(self):
@@ -53,7 +55,7 @@ class Trial:
             f"`{self.case.line}`, {self.repeats} x on {self.keys} {self.shape} values of {self.value_bytes} bytes "
             f"(elements: {self.elements}); form: {self.form}; place: {self.place}{' and tools' * self.has_tools}; "
             f"maxmemory {self.maxmemory_mib} MiB{' by CONFIG SET' * self.has_stored_limits}"
-            f"{'; after SAVE' * self.has_snapshot}"
+            f"{'; after SAVE' * self.has_snapshot}{'; a follower catches up' * self.has_absent_follower}"
         )
 
 
@@ -78,6 +80,9 @@ def draw(seed, case, table):
         keys = min(max(1, int(total_bytes / value_bytes)), KEYS_MAX)
         elements = rng.choice(COLD_ELEMENTS)
 
+    form = rng.choice(forms_of(case, table))
+    repeats = rng.choice((1, 2))
+    place = rng.choice(PLACES)
     return Trial(
         seed,
         case,
@@ -87,10 +92,11 @@ def draw(seed, case, table):
         keys,
         value_bytes,
         elements=min(elements, ELEMENTS_MAX // keys),
-        form=rng.choice(forms_of(case, table)),
-        repeats=rng.choice((1, 2)),
-        place=rng.choice(PLACES),
+        form=form,
+        repeats=repeats,
+        place=place,
         has_tools=rng.random() < 0.2,
         has_snapshot=rng.random() < 0.6,
         has_stored_limits=rng.random() < 0.3,
+        has_absent_follower=rng.random() < 0.5 and place == "followers",
     )

@@ -5,7 +5,9 @@ use crate::command::id::CommandId;
 use crate::command::parse;
 use crate::script::functions::Functions;
 use crate::script::library::{self, Libraries};
+use crate::store::working;
 use crate::wire::rdb::write::{PayloadError, read_libraries};
+use crate::wire::reply::NO_MEMORY_LEFT;
 use crate::wire::request::Args;
 
 /// Whether a command changes the libraries.
@@ -94,9 +96,10 @@ fn restore(
             "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.";
         return Err(text.to_owned());
     }
-    let codes = read_libraries(args.at(2)).map_err(|error| match error {
+    let codes = read_libraries(args.at(2), working::is_available).map_err(|error| match error {
         PayloadError::Footer => "ERR DUMP payload version or checksum are wrong",
         PayloadError::Value => "ERR given type is not a function",
+        PayloadError::Memory => NO_MEMORY_LEFT,
     })?;
     let mut new = Libraries::new();
     for code in &codes {

@@ -86,7 +86,9 @@ pub fn is_lost_map(damage: &Damage) -> bool {
 /// # Errors
 /// One has no valid first line.
 pub fn decode_libraries(payload: &[u8]) -> Result<Libraries, String> {
-    let codes = read_libraries(payload).unwrap_or_default().into_iter();
+    let codes = read_libraries(payload, |_| true)
+        .unwrap_or_default()
+        .into_iter();
     let named = codes.map(|code| Ok((library::split(&code)?.0, code.into())));
     named.collect()
 }

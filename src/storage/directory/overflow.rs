@@ -60,6 +60,12 @@ impl Overflow {
         }
     }
 
+    /// Lets the temporary files be in another directory.
+    #[must_use]
+    pub fn into_directory(self, disk: Arc<dyn Disk>) -> Overflow {
+        Overflow { disk, ..self }
+    }
+
     /// For shards that may be saved with their stubs. The next start removes the value files that no snapshot needs.
     pub fn lasting(files: &Files, seed: HashSeed) -> Overflow {
         Overflow {

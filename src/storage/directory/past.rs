@@ -19,6 +19,7 @@ mod view;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::overflow::Overflow;
 use crate::command::encode::{self, Change};
 use crate::disk::encryption::{KEY_BYTES, Keyring};
 use crate::disk::snapshot_file::read::SnapshotReader;
@@ -65,6 +66,8 @@ pub struct Past {
     /// The shards with keys, by their numbers.
     pub timelines: Vec<Timeline>,
     flushes: Vec<flushes::Part>,
+    /// Lets its shards spill while they are loaded.
+    overflow: Option<Overflow>,
 }
 
 /// How a state of a shard is restored. The greater of two plans is the better one.
@@ -170,6 +173,7 @@ impl Past {
                 .transpose()?,
             timelines: (0..identity.shards).map(|_| Timeline::default()).collect(),
             flushes: Vec::new(),
+            overflow: None,
             identity,
         };
         let surveyed = past.survey(&manifest, until_ms, on_change);
@@ -264,14 +268,23 @@ impl Past {
         })
     }
 
-    /// Builds these shards in memory.
+    /// Lets [`load`](Self::load) spill to another directory. Its own may be that of a running node, whose disk the
+    /// spills must not fill.
+    pub fn spill_to(&mut self, directory: Arc<dyn Disk>) {
+        let overflow = Overflow::temporary(&self.reader.disk(), self.identity.seed);
+        self.overflow = Some(overflow.into_directory(directory));
+    }
+
+    /// Builds these shards.
     ///
     /// # Errors
     /// A file is damaged, or the node has meanwhile removed one that the plans need.
     pub fn load(&self, plans: &BTreeMap<u16, Plan>) -> Result<Vec<Recovery>, Damage> {
         let (reader, seed, mut shards) = (&self.reader, self.identity.seed, BTreeMap::new());
-        // These shards spill nothing: the directory may be that of a running node, whose disk they must not fill.
-        let new_shard = &|number| Recovery::new(number, seed);
+        let new_shard = &|number| match &self.overflow {
+            Some(overflow) => overflow.shard(number),
+            None => Recovery::new(number, seed),
+        };
         for (&number, plan) in plans {
             let mut shard = new_shard(number);
             if plan.origin > 0 {

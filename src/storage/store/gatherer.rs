@@ -7,18 +7,23 @@ use super::serialized::value_of;
 use super::structures::records::Records;
 use crate::command::op::{Encoding, ValueType};
 use crate::wire::rdb::Key;
+use crate::wire::rdb::value::Value;
 
 /// Bytes in a [`Piece`] of a string.
 const STRING_PIECE_BYTES: usize = 4 << 10;
 
 /// A complete entry as a key of a dump, with its expired fields.
 pub fn key_of(db: u8, key: &[u8], entry: Entry<'_>) -> Key {
-    let expires_ms = entry.expire_at_ms;
+    key_with(db, key, entry.expire_at_ms, value_of(entry, 0, 0))
+}
+
+/// A key of a dump with this value.
+pub fn key_with(db: u8, key: &[u8], expires_ms: Option<u64>, value: Value) -> Key {
     Key {
         db: db.into(),
         name: key.to_vec(),
         expires_ms: expires_ms.map(|at| i64::try_from(at).unwrap_or(i64::MAX)),
-        value: value_of(entry, 0, 0),
+        value,
     }
 }
 
@@ -26,7 +31,8 @@ pub fn key_of(db: u8, key: &[u8], entry: Entry<'_>) -> Key {
 pub enum Piece<'v> {
     /// Elements of a collection, or bytes of a string. Consecutive ones form a flat value with the same encoding.
     Elements(&'v [u8]),
-    /// A record of a stream that is no entry. All of these form a flat stream without entries.
+    /// A record of a stream that is no entry, or the type of a module's value. All of these form a flat value without
+    /// elements.
     State(&'v [u8]),
 }
 
@@ -40,7 +46,11 @@ pub fn pieces(encoding: Encoding, mut flat: &[u8]) -> impl Iterator<Item = Piece
         let mut rest = Records(flat);
         let record = rest.next()?;
         let bytes = flat.split_off(..flat.len() - rest.0.len())?;
-        let is_state = encoding == Encoding::Stream && !record.starts_with(&[0]);
+        let is_state = match encoding {
+            Encoding::Stream => !record.starts_with(&[0]),
+            Encoding::ModuleTree => record.len() == 1,
+            _ => false,
+        };
         Some(match is_state {
             true => Piece::State(bytes),
             false => Piece::Elements(bytes),
@@ -68,15 +78,18 @@ struct Gathered {
 }
 
 impl Gathered {
-    fn pass(self, db: u8, on_whole: OnWhole<'_>) {
-        let entry = Entry {
+    fn entry(&self) -> Entry<'_> {
+        Entry {
             value: &self.value,
             expire_at_ms: self.expire_at_ms,
             encoding: self.encoding,
             large: None,
             continues: false,
-        };
-        on_whole(db, &self.key, entry);
+        }
+    }
+
+    fn pass(self, db: u8, on_whole: OnWhole<'_>) {
+        on_whole(db, &self.key, self.entry());
     }
 }
 
@@ -112,11 +125,11 @@ impl Gatherer {
         Ok(())
     }
 
-    /// Takes the elements so far of the last large collection of a database, if they have more than so many bytes. Its
-    /// entry will have only the later ones.
-    pub fn take_if_longer(&mut self, db: u8, bytes: usize) -> Option<Vec<u8>> {
-        let value = &mut self.last.get_mut(&db)?.value;
-        (value.len() > bytes).then(|| std::mem::take(value))
+    /// Takes the elements so far of the last large collection of a database, if they are `wanted`. Its entry will have
+    /// only the later ones.
+    pub fn take_if(&mut self, db: u8, wanted: impl FnOnce(Entry<'_>) -> bool) -> Option<Vec<u8>> {
+        let last = self.last.get_mut(&db)?;
+        wanted(last.entry()).then(|| std::mem::take(&mut last.value))
     }
 
     /// Passes on the last entries.

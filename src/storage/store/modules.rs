@@ -49,6 +49,9 @@ pub type Source<'a> = Result<Option<&'a [u8]>, &'static str>;
 /// Computes the result of a [merge](crate::command::modules::Merge) from the bytes of its destination and its sources.
 pub type Merged = fn(Option<&[u8]>, &[Source<'_>], ModuleCall<'_>) -> Result<Vec<u8>, &'static str>;
 
+/// Turns a string that may be as long as the whole value into a part of a dump.
+pub type Keep<'k> = &'k mut dyn FnMut(&[u8]) -> Part;
+
 /// What a module type does with its values.
 pub struct Effects {
     /// The type.
@@ -68,7 +71,7 @@ pub struct Effects {
     /// The value as SQL has it, if it has a text.
     pub text: Option<fn(Stored<'_>) -> Vec<u8>>,
     /// The version of the format of a value in a dump, and its parts.
-    pub save: fn(Stored<'_>) -> (u16, Vec<Part>),
+    pub save: fn(Stored<'_>, Keep<'_>) -> (u16, Vec<Part>),
     /// The value with these parts in a dump, in a version of its format; `None` if they are invalid.
     pub load: fn(u16, &[Part]) -> Option<Content>,
 }
@@ -144,7 +147,7 @@ pub(super) fn text(entry: Entry<'_>) -> Option<Vec<u8>> {
 }
 
 /// Reads a value. The joined parts of a snapshot first become a tree: a search in flat records takes linear time.
-fn with_tree<R>(entry: Entry<'_>, read: fn(Stored<'_>) -> R) -> R {
+fn with_tree<R>(entry: Entry<'_>, read: impl FnOnce(Stored<'_>) -> R) -> R {
     let tree = match entry.large {
         None => Large::from_flat(entry.encoding, entry.value),
         Some(_) => None,
@@ -172,16 +175,33 @@ pub(super) fn apply(visit: &mut Visit<'_, '_>, action: &Action<'_>, reply: &mut 
 }
 
 /// The value of a module type, as a dump has it.
-pub(super) fn saved(entry: Entry<'_>) -> Value {
+pub fn saved(entry: Entry<'_>, keep: Keep<'_>) -> Value {
     let Some(effects) = entry.module_type().and_then(|it| effects(it.number)) else {
         return Value::Other("value of an unknown module type".into());
     };
-    let (name, (version, parts)) = (effects.of.name.to_owned(), with_tree(entry, effects.save));
+    let (version, parts) = with_tree(entry, |stored| (effects.save)(stored, keep));
     Value::Module(Box::new(Module {
-        name,
+        name: effects.of.name.to_owned(),
         version,
         parts,
     }))
+}
+
+/// The first chunk of `SCANDUMP`, if the value is a filter.
+pub fn first_chunk(entry: Entry<'_>) -> Option<Vec<u8>> {
+    let number = entry.module_type()?.number;
+    let filter = Stored::of(entry).as_bytes()?;
+    if number == bloom::EFFECTS.of.number {
+        return Some(bloom::dump::first_chunk(filter));
+    }
+    let header = filter.get(..cuckoo::layout::HEADER_BYTES)?;
+    (number == cuckoo::EFFECTS.of.number).then(|| header.to_vec())
+}
+
+/// The most memory that it takes to store a value from a dump: its copies, and the records of its elements.
+pub fn loading_bytes(module: &Module) -> usize {
+    const COPIES: usize = 3;
+    COPIES * module.bytes() + json::parsing_bytes(module)
 }
 
 /// The encoding and the flat value of a value from a dump; `None` if it is invalid.

@@ -8,13 +8,14 @@ use super::structures::large::{Large, stored_len};
 use super::structures::records;
 use super::types::stream::{Header, Stream, StreamMut};
 use super::types::stream_groups::{Group, Pending};
-use super::{Entry, modules};
+use super::{Entry, modules, working};
 use crate::command::modules::ModuleType;
 use crate::command::op::{Encoding, ValueType};
 use crate::command::operands::score_of;
 use crate::command::stream_id::StreamId;
-use crate::wire::rdb::value::{self, Id, Value};
-use crate::wire::rdb::write::{PayloadError, read_payload_with};
+use crate::wire::rdb::value::{self, ELEMENT_BYTES, Id, Part, Value};
+use crate::wire::rdb::write::{PayloadError, read_payload_within};
+use crate::wire::reply::NO_MEMORY_LEFT;
 use crate::wire::request::{Args, OwnedArgs};
 
 /// Largest initial capacity of a restored collection, in bytes.
@@ -73,7 +74,7 @@ pub fn value_of(entry: Entry<'_>, at_ms: u64, ahead_ms: u64) -> Value {
         })),
         ValueType::Set => Value::Set(with_names(names, view)),
         ValueType::List => Value::List(with_names(names, view)),
-        ValueType::Module => modules::saved(entry),
+        ValueType::Module => modules::saved(entry, &mut |bytes| Part::String(bytes.to_vec())),
     }
 }
 
@@ -139,7 +140,7 @@ fn read_group(stream: Stream<'_>, name: &[u8], group: Group) -> value::Group {
 /// hash has no others. `ahead_ms`: as above.
 ///
 /// # Errors
-/// Redis's error for an invalid one.
+/// Redis's error for an invalid one, or the process cannot spare the memory.
 pub fn restored(
     payload: &[u8],
     at_ms: u64,
@@ -147,10 +148,14 @@ pub fn restored(
 ) -> Result<Option<(Encoding, Vec<u8>)>, &'static str> {
     const FOOTER: &str = "ERR DUMP payload version or checksum are wrong";
     const VALUE: &str = "ERR Bad data format";
-    let value = read_payload_with(payload, ModuleType::exists).map_err(|error| match error {
+    let may_take = |bytes| working::ask(bytes).is_ok();
+    let value = read_payload_within(payload, ModuleType::exists, may_take);
+    let value = value.map_err(|error| match error {
         PayloadError::Footer => FOOTER,
         PayloadError::Value => VALUE,
+        PayloadError::Memory => NO_MEMORY_LEFT,
     })?;
+    working::ask(storing_bytes(&value))?;
     if let Some(flat) = large_flat(&value).or_else(|| small_hash(&value, payload.len())) {
         return Ok(Some(flat));
     }
@@ -174,6 +179,21 @@ pub fn restored(
     let state = view.names.filter(|_| view.encoding == Encoding::Stream);
     view.flatten(0..view.len() + state.map_or(0, stored_len), &mut flat);
     Ok(Some((view.encoding, flat)))
+}
+
+/// The further bytes that it takes to store a decoded value: its flat form, its copies for the log, and its trees.
+fn storing_bytes(value: &Value) -> usize {
+    let kind = match value {
+        Value::String(text) => return 2 * text.len(),
+        Value::Module(module) => return modules::loading_bytes(module),
+        Value::SortedSet(..) => ValueType::SortedSet,
+        Value::Set(_) | Value::Hash(_) | Value::ExpiringHash(..) => ValueType::Set,
+        _ => ValueType::List,
+    };
+    // An element has a length in the flat value, instead of its overhead in a payload.
+    let count = value.element_count();
+    let flat_bytes = value.bytes().saturating_sub(count * (ELEMENT_BYTES - 2));
+    working::stored_bytes(kind, count, flat_bytes)
 }
 
 /// The encoding and the flat value of a set, hash or sorted set that has too many elements to stay flat. It may repeat

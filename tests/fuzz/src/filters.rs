@@ -97,6 +97,7 @@ fn damage_part(part: &mut Part, at: u8, byte: u8) {
         Part::String(it) if at == u8::MAX => it.resize(byte.into(), 0),
         Part::String(it) => damage(it, at, byte),
         Part::Float(it) => *it = byte.into(),
+        Part::Long(_) => unreachable!("a dump has no such part"),
     }
 }
 

@@ -111,7 +111,7 @@ fn damage(rng: &mut fastrand::Rng, part: &mut Part) {
                 _ => it[from..].fill(rng.choice([0, 255]).unwrap()),
             }
         }
-        Part::Float(_) => unreachable!("sketches have only doubles"),
+        Part::Float(_) | Part::Long(_) => unreachable!("a dump of a sketch has no such part"),
     }
 }
 

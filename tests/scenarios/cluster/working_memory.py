@@ -1,12 +1,15 @@
 """What a command takes while it runs, and what loading takes, stays within a real limit on the memory."""
 
 import itertools
+import pathlib
+import time
 
-from support.caps import container
-from support.deployment import OOM, expect, pipeline, script, transaction
+from support.caps import container, ulimit
+from support.copying import peer
+from support.deployment import OOM, expect, info, pipeline, script, transaction
 from support.harness import check, equal, scenario
 from support.resp import ErrorReply
-from support.server import Server
+from support.server import REDIS_8, Server, eventually
 
 OPTIONS = ["--sync", "never"]
 VALUE = bytes(range(250)) * 16
@@ -147,3 +150,50 @@ def a_full_node_starts_again_within_the_same_limit():
             node.kill()
             node.start()
             equal(node.call("DBSIZE"), count)
+
+
+@scenario(only_marline=True, seconds=200)
+def restore_refuses_short_payloads_whose_values_exceed_the_memory():
+    with peer(REDIS_8) as redis, redis.connect() as source:
+        expect(source, ("SETRANGE string 300000000 x", 300_000_001), ("SETRANGE fitting 5000000 x", 5_000_001))
+        for _ in range(3):
+            source.call("EVAL", "for i = 1, 1000 do redis.call('RPUSH', 'list', string.rep('x', 100000)) end", 0)
+        source.call("EVAL", "for i = 1, 3000000 do redis.call('RPUSH', 'numbers', 1, 1, 1, 1) end", 0)
+        expect(source, ("CONFIG SET stream-node-max-bytes 0 stream-node-max-entries 0", "OK"))
+        source.call("EVAL", "for i = 1, 3000 do redis.call('XADD', 'stream', '*', string.rep('f', 100000), 1) end", 0)
+        payloads = {key: source.call("DUMP", key) for key in ("string", "list", "numbers", "stream")}
+        fitting = source.call("DUMP", "fitting")
+    with Server() as other:
+        equal(other.call("JSON.SET", "document", "$", f"[{'1,' * 2_400_000}null]"), "OK")
+        payloads["document"] = other.call("DUMP", "document")
+    with Server(prefix=ulimit("data", 224), data="data", options=OPTIONS) as node, node.connect() as client:
+        for key, payload in payloads.items():
+            check(len(payload) < 5_000_000, f"the payload of {key} has {len(payload)} bytes")
+            expect(client, (("RESTORE", key, 0, payload), OOM))
+        expect(client, (("RESTORE", "fitting", 0, fitting), "OK"), ("DBSIZE", 1))
+
+
+def mappings_of(node):
+    return pathlib.Path(f"/proc/{node.process.pid}/maps").read_bytes().count(b"\n")
+
+
+@scenario(only_marline=True, seconds=300)
+def deleting_every_second_value_under_ulimit_leaves_mappings_for_threads():
+    count, value = 170_000, b"x" * 4_000
+    limit = int(pathlib.Path("/proc/sys/vm/max_map_count").read_text())
+
+    def apply(client, command, numbers):
+        for first in range(0, len(numbers), 1000):
+            replies = pipeline(client, *map(command, numbers[first : first + 1000]))
+            equal([it for it in replies if isinstance(it, ErrorReply)], [])
+
+    with Server(prefix=ulimit("data", 1024), options=["--activedefrag", "no"]) as node, node.connect() as client:
+        apply(client, lambda it: ("SET", it, value), range(count))
+        apply(client, lambda it: ("DEL", it), range(0, count, 2))
+        expect(client, ("MEMORY PURGE", "OK"))
+        # The allocator returns free pages within ten seconds.
+        time.sleep(12)
+        check(mappings_of(node) < limit * 7 // 8, f"the node has {mappings_of(node)} of {limit} mappings")
+        apply(client, lambda it: ("SET", it, value), range(0, count, 2))
+        apply(client, lambda it: ("DEL", it), [*range(0, count, 2), *range(1, count, 2)])
+        eventually(lambda: int(info(node)["used_memory_rss"]) < 200 << 20, "the memory is not returned", 40)

@@ -1,5 +1,7 @@
 """Values above 2 MiB pass through the tools in parts, from a backup or a directory."""
 
+import json
+
 from support.caps import ulimit
 from support.copying import Tool, Tunnel, content, peer, tool, url
 from support.deployment import pipeline
@@ -108,3 +110,67 @@ def a_value_whose_temporary_key_vanishes_between_its_parts_is_not_published(tmp_
             running.process.wait()
             contains(running.output(), "has evicted it")
             equal(client.call("DBSIZE"), 0)
+
+
+def write_module_values(client, filter_capacity):
+    """Each value has more than 2 MiB. The names and strings of the document need escapes."""
+    write(client, f"BF.RESERVE bloom 0.02 {filter_capacity}", "CF.RESERVE cuckoo 3000000", "CF.RESERVE unused 3000000")
+    write(client, "BF.RESERVE grown 0.0001 20000 EXPANSION 40", "CMS.INITBYDIM cms 300000 2", "CMS.INCRBY cms a 7")
+    write(client, "TOPK.RESERVE top 3 300000 1 0.9", "TOPK.ADD top a b a", "CF.ADD cuckoo a", "EXPIRE cuckoo 9000")
+    write(client, *((command, key, *range(30_000)) for command, key in (("BF.MADD", "bloom"), ("BF.MADD", "grown"))))
+    write(client, *(("FT.SUGADD", "words", f"w{it}", it / 7 + 1, "PAYLOAD", element(it)) for it in range(200)))
+    write(client, ("FT.SUGADD", "words", "without a payload", 1))
+    members = {f"m{it}": [None, it / 7, -it, {"": True}] for it in range(20_000)}
+    document = {'"\\\n]ü': [1, members, 'ü"\\\n' * 300_000, [], list(range(100_000)), None], "": {}, "last": 2.0}
+    write(client, ("JSON.SET", "document", "$", json.dumps(document)), ("JSON.SET", "text", "$", f'"{"€" * 900_000}"'))
+
+
+def dumps(server):
+    return {key: (server.call("DUMP", key), server.call("PEXPIRETIME", key)) for key in server.call("KEYS", "*")}
+
+
+@scenario(only_marline=True, seconds=300)
+def long_values_of_modules_are_copied_and_compared(tmp_path):
+    backup, file = tmp_path / "backup", tmp_path / "dump.rdb"
+    with Server(data="data") as source, source.connect() as client:
+        write_module_values(client, 3_000_000)
+        expected = dumps(source)
+        tool("backup", source.address, backup)
+        source.terminate()
+        tool("export", source.data, file)
+    with Server() as target:
+        tool("import", target.address, file)
+        check(dumps(target) == expected, "the export differs")
+
+    with Server() as target, target.connect() as client:
+        contains(tool("import", "--verify", target.address, backup), "verified: 9, different: 0")
+        check(dumps(target) == expected, "the import differs")
+        contains(str(client.call("INFO", "commandstats")), "cmdstat_restore:calls=2,")
+        for key, change in (
+            ("bloom", "BF.ADD bloom new"),
+            ("cuckoo", ("CF.LOADCHUNK", "cuckoo", 2_000_000, "x")),
+            ("unused", "CF.ADD unused a"),
+            ("cms", "CMS.INCRBY cms a 1"),
+            ("words", "FT.SUGADD words w7 1"),
+            ("document", "JSON.SET document $.last 3"),
+            ("text", "SET text 1"),
+        ):
+            write(client, change)
+            contains(tool("import", target.address, backup, code=1), f'the key "{key}" in database 0 with another')
+            write(client, ("DEL", key))
+
+
+@scenario(only_marline=True, seconds=300)
+def a_filter_above_the_longest_request_is_imported_and_such_a_sketch_is_named(tmp_path):
+    backup = tmp_path / "backup"
+    with Server(data="data") as source, source.connect() as client:
+        write(client, "BF.RESERVE bloom 0.02 12000000", "BF.ADD bloom a", "CMS.INITBYDIM cms 3000000 1", "SET short 1")
+        expected = dumps(source)
+        limited_tool("backup", source.address, backup)
+    limited_tool("export", backup, tmp_path / "dump.rdb")
+    with Server(options=["--client-query-buffer-limit", "4mb"]) as target:
+        with Tool("import", target.address, backup, prefix=ulimit("data", TOOL_MIB)) as running:
+            equal(running.process.wait(), 1)
+            contains(running.output(), '"cms": it has to be sent whole, and a request of 11 MiB exceeds')
+        del expected[b"cms"]
+        check(dumps(target) == expected, "the import differs")

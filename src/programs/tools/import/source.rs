@@ -14,9 +14,10 @@ use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
 
-use super::spool::{LONG_BYTES, Spool, has_parts};
+use super::spool::{self, LONG_BYTES, Spool, has_parts};
 use crate::catalog::Catalog;
 use crate::command::modules::ModuleType;
+use crate::command::op::ValueType;
 use crate::config::DATABASES;
 use crate::directory::backup::{self, Backup, OnKey};
 use crate::directory::recover::lost_keys::LostKeys;
@@ -299,9 +300,13 @@ fn read_dump(input: &Input, bar: &ProgressBar, handle: Handler<'_>) -> Result<()
 
 /// The key of a complete entry whose value has about so many bytes.
 fn whole_key(db: u8, name: &[u8], entry: Entry<'_>, bytes: usize) -> Result<Key, Failure> {
-    match bytes > LONG_BYTES && has_parts(entry.encoding) {
-        true => Spool::new(entry.encoding)?.finish(db, name, entry),
-        false => Ok(key_of(db, name, entry)),
+    if bytes <= LONG_BYTES {
+        return Ok(key_of(db, name, entry));
+    }
+    match entry.encoding.value_type() {
+        _ if has_parts(entry) => Spool::new(entry.encoding)?.finish(db, name, entry),
+        ValueType::Module => spool::module_key(db, name, entry),
+        _ => Ok(key_of(db, name, entry)),
     }
 }
 
@@ -346,10 +351,12 @@ impl GatheredKeys<'_> {
         db: u8,
         entry: Entry<'_>,
     ) -> Result<(), Failure> {
-        let is_divisible_collection = entry.encoding.is_tree() && has_parts(entry.encoding);
         let is_spooled = self.spools.contains_key(&db);
-        let gathered_max = if is_spooled { 0 } else { LONG_BYTES };
-        if is_divisible_collection && let Some(elements) = gatherer.take_if_longer(db, gathered_max)
+        let is_long = |gathered: Entry<'_>| {
+            is_spooled || gathered.value.len() > LONG_BYTES && has_parts(gathered)
+        };
+        if entry.encoding.is_tree()
+            && let Some(elements) = gatherer.take_if(db, is_long)
         {
             let mut spool = match self.spools.remove(&db) {
                 Some(spool) => spool,

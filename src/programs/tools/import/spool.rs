@@ -5,23 +5,25 @@
 //!
 //! The file has no name. The source may be encrypted, so the file always is, with a key that only this process has.
 
+use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
 use std::{fmt, mem};
 
+use crate::command::modules::suggestions;
 use crate::command::op::{Encoding, ValueType};
 use crate::directory::opening::kernel_entropy;
 use crate::disk::ReadOnly;
 use crate::disk::encryption::{Cipher, KEY_BYTES};
 use crate::disk::header::SALT_BYTES;
-use crate::store::Entry;
-use crate::store::gatherer::{Piece, key_of, pieces};
+use crate::store::gatherer::{Piece, key_of, key_with, pieces};
 use crate::store::serialized::value_of;
+use crate::store::{Entry, modules};
 use crate::tools::failure::Failure;
 use crate::tools::streams::{Input, Output};
 use crate::wire::rdb::Key;
 use crate::wire::rdb::long::{LongValue, PartStore, Totals};
-use crate::wire::rdb::value::Value;
+use crate::wire::rdb::value::{Part, Value};
 
 /// A value with more bytes is spooled. The copies of a shorter one and the gaps that they leave in the heap take up to
 /// thirty times its size, which must fit the memory of the smallest node.
@@ -29,13 +31,36 @@ pub(super) const LONG_BYTES: usize = 2 << 20;
 /// Bytes of a part, plus the rest of its last element.
 const PART_BYTES: usize = 128 << 10;
 
-/// Whether a value can be divided into parts. No command writes a part of a module's value.
-pub(super) fn has_parts(encoding: Encoding) -> bool {
-    match encoding.value_type() {
+/// Whether a value can be divided into values of its type.
+pub(super) fn has_parts(entry: Entry<'_>) -> bool {
+    match entry.encoding.value_type() {
         ValueType::String => true,
-        ValueType::Module => false,
-        _ => encoding.is_tree(),
+        ValueType::Module => {
+            entry.encoding.is_tree() && entry.type_name() == suggestions::TYPE.name
+        }
+        _ => entry.encoding.is_tree(),
     }
+}
+
+/// The key of a long value of a module that has no such parts. The long strings of its dump are spooled instead.
+pub(super) fn module_key(db: u8, name: &[u8], entry: Entry<'_>) -> Result<Key, Failure> {
+    let mut spool = Spool::new(Encoding::Plain)?;
+    let mut result = Ok(());
+    let outline = modules::saved(entry, &mut |bytes| {
+        if result.is_ok() {
+            // A chunk of a filter must not span two sub-filters.
+            result = spool.add(bytes).and_then(|()| spool.end_part());
+        }
+        Part::Long(bytes.len())
+    });
+    result?;
+    let mut key = key_with(db, name, entry.expire_at_ms, outline);
+    if spool.totals.elements > 0 {
+        let mut long = LongValue::new(key.value, spool.totals, Arc::new(spool.written));
+        long.first_chunk = modules::first_chunk(entry);
+        key.value = Value::Long(Box::new(long));
+    }
+    Ok(key)
 }
 
 /// A long value that is being written.
@@ -45,8 +70,6 @@ pub(super) struct Spool {
     totals: Totals,
     /// The elements of the next part.
     part: Vec<u8>,
-    /// Of a stream: all but its entries.
-    state: Vec<u8>,
 }
 
 /// The parts in the file.
@@ -55,6 +78,8 @@ struct Written {
     cipher: Cipher,
     encoding: Encoding,
     places: Vec<Range<u64>>,
+    /// The flat value without its elements.
+    state: Vec<u8>,
 }
 
 impl Spool {
@@ -69,13 +94,13 @@ impl Spool {
             cipher: Cipher::new(&secret, &[0; SALT_BYTES]),
             encoding,
             places: Vec::new(),
+            state: Vec::new(),
         };
         Ok(Spool {
             output,
             written,
             totals: Totals::default(),
             part: Vec::new(),
-            state: Vec::new(),
         })
     }
 
@@ -83,11 +108,11 @@ impl Spool {
     pub(super) fn add(&mut self, flat: &[u8]) -> Result<(), Failure> {
         for piece in pieces(self.written.encoding, flat) {
             match piece {
-                Piece::State(record) => self.state.extend_from_slice(record),
+                Piece::State(record) => self.written.state.extend_from_slice(record),
                 Piece::Elements(bytes) => self.part.extend_from_slice(bytes),
             }
             if self.part.len() >= PART_BYTES {
-                self.write_part()?;
+                self.end_part()?;
             }
         }
         Ok(())
@@ -102,11 +127,9 @@ impl Spool {
             }
         });
         result?;
-        if !self.part.is_empty() {
-            self.write_part()?;
-        }
+        self.end_part()?;
         let outline = Entry {
-            value: &self.state,
+            value: &self.written.state,
             large: None,
             ..entry
         };
@@ -119,7 +142,10 @@ impl Spool {
         Ok(key)
     }
 
-    fn write_part(&mut self) -> Result<(), Failure> {
+    fn end_part(&mut self) -> Result<(), Failure> {
+        if self.part.is_empty() {
+            return Ok(());
+        }
         let mut part = mem::take(&mut self.part);
         self.totals.add(&self.written.decode(&part));
         let Written { cipher, places, .. } = &mut self.written;
@@ -132,8 +158,13 @@ impl Spool {
 
 impl Written {
     fn decode(&self, flat: &[u8]) -> Value {
+        // A module's value cannot be read without its type.
+        let flat = match self.encoding {
+            Encoding::ModuleTree => Cow::Owned([&self.state[..], flat].concat()),
+            _ => Cow::Borrowed(flat),
+        };
         let entry = Entry {
-            value: flat,
+            value: &flat,
             expire_at_ms: None,
             encoding: self.encoding,
             large: None,

@@ -4,9 +4,9 @@
 //! their shards, by which all are settled, and then for the keys.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fs, io, process};
 
 use crate::catalog::{Catalog, settings};
 use crate::directory::files::Files;
@@ -16,6 +16,7 @@ use crate::directory::settlement::Settlement;
 use crate::directory::{catalog_file, opening, restore};
 use crate::disk::Disk;
 use crate::disk::encryption::Keyring;
+use crate::disk::real::RealDisk;
 use crate::shard::members::Members;
 use crate::shard::recovery::Recovery;
 use crate::shard::state::SOLE_REPLICA;
@@ -43,6 +44,17 @@ pub(super) struct State {
     has_keys: bool,
     catalog: Catalog,
     until: String,
+    _spills: SpillDirectory,
+}
+
+/// The directory for the values that do not fit the memory. It is removed when this is dropped.
+struct SpillDirectory(PathBuf);
+
+impl Drop for SpillDirectory {
+    fn drop(&mut self) {
+        // Its files cannot be decrypted once this process has ended.
+        let _ = fs::remove_dir_all(&self.0);
+    }
 }
 
 impl State {
@@ -105,7 +117,18 @@ pub(super) fn load(
     until_ms: u64,
 ) -> Result<State, String> {
     let (paths, until) = (&line.matches.free, time::format(until_ms));
-    let (pasts, _) = directories::read(paths, keyrings, until_ms, |(): &mut (), _, _, _| {})?;
+    let (mut pasts, _) = directories::read(paths, keyrings, until_ms, |(): &mut (), _, _, _| {})?;
+    let spills =
+        SpillDirectory(std::env::temp_dir().join(format!("marline-restore-{}", process::id())));
+    match RealDisk::open(&spills.0) {
+        Ok(disk) => {
+            let disk: Arc<dyn Disk> = Arc::new(disk);
+            for past in &mut pasts {
+                past.spill_to(Arc::clone(&disk));
+            }
+        }
+        Err(error) => print_warning(&format!("TMPDIR: {error}; all values stay in memory")),
+    }
     let mut plans = past::plan(&pasts, until_ms);
     let mut has_keys = paths.len() == 1;
     let mut shards = load_planned(&pasts, paths, &mut plans, has_keys)?;
@@ -169,6 +192,7 @@ pub(super) fn load(
         has_keys,
         catalog,
         until,
+        _spills: spills,
     })
 }
 

@@ -1,7 +1,7 @@
 //! Copies keys between servers, for `marline import` and `marline export`. Each server is Marline, Redis or Valkey.
 //!
 //! - `link`: a pipelined connection that is opened again when it is lost; `late_writes` fences the lost one.
-//! - `writer`: writes keys; `parts` writes those that are too large for one command.
+//! - `writer`: writes keys; `parts` and `modules` write those that are too large for one command.
 //! - `reader`: lists and reads keys; `pages` reads those that are too large for one reply.
 //! - `indexes`: reads and writes the definitions of search indexes.
 //! - `slots`: the hash slots of one master of a Redis Cluster.
@@ -21,6 +21,7 @@ pub(super) mod indexes;
 pub(super) mod late_writes;
 pub(super) mod link;
 pub(super) mod losses;
+mod modules;
 mod pages;
 mod parts;
 pub(super) mod reader;

@@ -2,9 +2,10 @@
 //!
 //! If the key changes meanwhile, the result is a valid value that mixes its states, or none.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use super::link::Link;
+use super::modules;
 use super::verify::has_same_content;
 use crate::command::modules::ModuleType;
 use crate::tools::failure::Failure;
@@ -12,7 +13,7 @@ use crate::tools::resp::{array, cursor_and_strings, field, is_error, string, str
 use crate::tools::unix_ms;
 use crate::wire::decode::Value as Reply;
 use crate::wire::rdb::long::LongValue;
-use crate::wire::rdb::value::{Group, Id, Pending, Producers, Stream, Times, Value};
+use crate::wire::rdb::value::{Group, Id, Module, Pending, Producers, Stream, Times, Value};
 use crate::wire::rdb::write::{read_payload, read_payload_with};
 use crate::wire::request::OwnedArgs;
 
@@ -56,15 +57,16 @@ fn id(reply: &Reply) -> Option<Id> {
 }
 
 /// The command that returns the number of elements of such a value, or of the bytes of a string.
-pub(super) fn length_command(value: &Value) -> &'static str {
-    match value {
+pub(super) fn length_command(value: &Value) -> Option<&'static str> {
+    Some(match value {
         Value::String(_) => "STRLEN",
         Value::List(_) => "LLEN",
         Value::Set(_) => "SCARD",
         Value::SortedSet(..) => "ZCARD",
         Value::Stream(_) => "XLEN",
+        Value::Module(module) => module.suggestions().and(Some("FT.SUGLEN"))?,
         _ => "HLEN",
-    }
+    })
 }
 
 /// The id of a stream's entry as an argument.
@@ -90,6 +92,10 @@ fn after(id: Option<Id>) -> String {
 enum Stop {
     Changed,
     Failed(Failure),
+}
+
+fn unreadable(reason: String) -> Stop {
+    Stop::Failed(Failure::error(reason))
 }
 
 struct Pages<'p, 'o> {
@@ -149,16 +155,20 @@ impl Pages<'_, '_> {
     }
 
     fn equals(&mut self, long: &LongValue) -> Result<bool, Stop> {
+        if let Value::Module(outline) = &long.outline {
+            return self.equals_module(long, outline);
+        }
         let mut found_count = 0;
         for part in long.parts() {
-            let part = part.map_err(|reason| Stop::Failed(Failure::error(reason)))?;
+            let part = part.map_err(unreadable)?;
             let found = self.counterpart(&part, found_count)?;
             if !has_same_content(&part, &found) {
                 return Ok(false);
             }
             found_count += found.element_count();
         }
-        let length = self.call(length_command(&long.outline), &[], |it| number(&it))?;
+        let command = length_command(&long.outline).expect("this type has a length");
+        let length = self.call(command, &[], |it| number(&it))?;
         // The length may be less than the count, because fields expire meanwhile.
         let has_further_elements = length > found_count as u64;
         if has_further_elements {
@@ -167,6 +177,73 @@ impl Pages<'_, '_> {
         if matches!(long.outline, Value::Stream(_)) {
             let outline = Value::Stream(Box::new(self.stream_with(Vec::new())?));
             return Ok(has_same_content(&long.outline, &outline));
+        }
+        Ok(true)
+    }
+
+    fn equals_module(&mut self, long: &LongValue, outline: &Module) -> Result<bool, Stop> {
+        /// The memory for the contents of two documents, in lengths of their texts.
+        const PARSED_COPIES: usize = 64;
+        if !self.call("TYPE", &[], |it| Some(it.text()? == outline.name))? {
+            return Ok(false);
+        }
+        if let Some(first_chunk) = &long.first_chunk {
+            let command = modules::scan_command(outline);
+            // An empty cuckoo filter has no chunks.
+            if let Some(found) = self.chunk(command, 0)? {
+                return Ok(found == *first_chunk && self.has_chunks(command, long)?);
+            }
+        }
+        self.require_memory(long, modules::SENT_COPIES)?;
+        let expected = Value::Module(Box::new(long.whole_module(outline).map_err(unreadable)?));
+        let found = self.value()?;
+        if found == expected {
+            return Ok(true);
+        }
+        // Another server saves an equal value in its own way.
+        if modules::is_document(outline) {
+            self.require_memory(long, PARSED_COPIES)?;
+        }
+        Ok(has_same_content(&expected, &found))
+    }
+
+    fn require_memory(&self, long: &LongValue, copies: usize) -> Result<(), Stop> {
+        if modules::has_memory_for(long, copies) {
+            return Ok(());
+        }
+        let key = self.key.escape_ascii();
+        let needed_mib = (copies * long.totals.bytes) >> 20;
+        Err(Stop::Failed(Failure::error(format!(
+            "cannot compare the key \"{key}\": that needs {needed_mib} MiB of free memory"
+        ))))
+    }
+
+    /// The chunk of a filter that follows an iterator, if there is one.
+    fn chunk(&mut self, command: &'static str, iterator: usize) -> Result<Option<Vec<u8>>, Stop> {
+        self.call(command, &[iterator.to_string().as_bytes()], |reply| {
+            let [_, chunk] = array(reply)?.try_into().ok()?;
+            Some(string(chunk).filter(|it| !it.is_empty()))
+        })
+    }
+
+    /// Whether the chunks of a filter, after the first one, have the bytes of the parts of `long`.
+    fn has_chunks(&mut self, command: &'static str, long: &LongValue) -> Result<bool, Stop> {
+        let mut iterator = 1;
+        let mut found = VecDeque::new();
+        for part in long.parts() {
+            let Value::String(expected) = part.map_err(unreadable)? else {
+                unreachable!("the parts of a filter are strings");
+            };
+            while found.len() < expected.len() {
+                let Some(chunk) = self.chunk(command, iterator)? else {
+                    return Ok(false);
+                };
+                iterator += chunk.len();
+                found.extend(chunk);
+            }
+            if !found.drain(..expected.len()).eq(expected) {
+                return Ok(false);
+            }
         }
         Ok(true)
     }

@@ -6,6 +6,7 @@
 use std::time::Instant;
 
 use super::link::{Batch, Link};
+use super::modules;
 use super::pages::{id_text, length_command};
 use crate::slot;
 use crate::tools::connection::RETRY_TIME;
@@ -18,7 +19,7 @@ use crate::wire::rdb::write::{Dialect, payload_in};
 use crate::wire::request::{Args, OwnedArgs};
 
 /// Bytes of elements in one command, or one element more.
-const PART_BYTES: usize = 128 * 1024;
+pub(super) const PART_BYTES: usize = 128 * 1024;
 /// A field that expires within this time may have expired by the clock of the target.
 const CLOCK_SKEW_MS: u64 = 600_000;
 /// The longest tag of a temporary key, which stays below the limit of keys.
@@ -43,7 +44,7 @@ pub(super) enum Existing {
     KeepUsed,
 }
 
-/// Writes a collection or a long string. Returns the reply that `SET` would have: nil if the key exists and is kept.
+/// Writes a collection or a long value. Returns the reply that `SET` would have: nil if the key exists and is kept.
 pub(super) fn write(
     link: &mut Link<'_>,
     (db, key): (u8, &[u8]),
@@ -96,7 +97,7 @@ fn temporary_name(key: &[u8]) -> Vec<u8> {
 }
 
 /// Why an attempt has ended early.
-enum Stop {
+pub(super) enum Stop {
     /// A reply is missing.
     Lost,
     Rejected(Vec<u8>),
@@ -104,7 +105,7 @@ enum Stop {
 }
 
 /// One attempt.
-struct Parts<'p, 'o> {
+pub(super) struct Parts<'p, 'o> {
     link: &'p mut Link<'o>,
     db: u8,
     /// The temporary key.
@@ -124,9 +125,10 @@ impl Parts<'_, '_> {
         if let Value::Stream(stream) = value.outline() {
             self.begin_stream(stream)?;
         }
-        match value {
-            Value::Long(long) => self.add_parts(long)?,
-            whole => self.add_elements(whole, 0)?,
+        match (value, value.outline()) {
+            (Value::Long(long), Value::Module(outline)) => modules::add(self, long, outline)?,
+            (Value::Long(long), _) => self.add_parts(long)?,
+            (whole, _) => self.add_elements(whole, 0)?,
         }
         if let Value::Stream(stream) = value.outline() {
             self.end_stream(stream)?;
@@ -192,8 +194,11 @@ impl Parts<'_, '_> {
             Value::ExpiringHash(_, times) => times.iter().flatten().copied().min(),
             _ => None,
         };
-        let command = length_command(value.outline()).as_bytes();
-        self.batch.push(self.db, &[command, self.key]);
+        // The later commands of a filter or a document fail without the key.
+        let Some(command) = length_command(value.outline()) else {
+            return Ok(());
+        };
+        self.batch.push(self.db, &[command.as_bytes(), self.key]);
         let length = self.send()?;
         let may_have_lost_fields =
             first_expiry_ms.is_some_and(|it| it < unix_ms().cast_unsigned() + CLOCK_SKEW_MS);
@@ -287,7 +292,8 @@ impl Parts<'_, '_> {
         self.add(b"XSETID", words.map(str::as_bytes))
     }
 
-    fn add<'w>(
+    /// Sends a command on the temporary key, now or with later ones.
+    pub(super) fn add<'w>(
         &mut self,
         command: &[u8],
         args: impl IntoIterator<Item = &'w [u8]>,

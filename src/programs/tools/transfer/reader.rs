@@ -255,7 +255,8 @@ pub(in crate::tools) fn libraries(link: &mut Link<'_>) -> Result<Vec<Vec<u8>>, F
     let Reply::Bulk(payload) = link.checked("FUNCTION DUMP", reply)? else {
         return Err(link.unexpected("FUNCTION DUMP"));
     };
-    let mut libraries = read_libraries(&payload).map_err(|_| link.unexpected("FUNCTION DUMP"))?;
+    let mut libraries =
+        read_libraries(&payload, |_| true).map_err(|_| link.unexpected("FUNCTION DUMP"))?;
     libraries.sort();
     Ok(libraries)
 }

@@ -20,7 +20,7 @@ use indicatif::ProgressBar;
 use super::link::{Batch, Link, info_field};
 use super::parts::{self, Existing};
 use super::reader::{self, Name, Stored};
-use super::{conflicts, indexes, losses};
+use super::{conflicts, indexes, losses, modules};
 use crate::config::DATABASES;
 use crate::tools::failure::Failure;
 use crate::tools::options::Copying;
@@ -29,6 +29,7 @@ use crate::tools::{EXIT_ERROR, resp, unix_ms};
 use crate::wire::decode::Value as Reply;
 use crate::wire::quote::double_quoted;
 use crate::wire::rdb::index::{Index, one_by_one};
+use crate::wire::rdb::long::LongValue;
 use crate::wire::rdb::value::{Stream, Value};
 use crate::wire::rdb::write::{Dialect, payload_in};
 use crate::wire::rdb::{Event, Key};
@@ -83,7 +84,7 @@ pub(in crate::tools) struct Writer<'o> {
     begun: Option<Instant>,
     /// Properties of the target, once they were needed.
     dialect: Option<Dialect>,
-    whole_bytes_max: Option<usize>,
+    request_bytes_max: Option<usize>,
     /// The losses that [`Writer::lose_at_once`] has printed.
     printed_losses: BTreeSet<String>,
     /// Set while the batch becomes a transaction.
@@ -103,7 +104,7 @@ impl<'o> Writer<'o> {
             tentative: BTreeMap::new(),
             begun: None,
             dialect: None,
-            whole_bytes_max: None,
+            request_bytes_max: None,
             printed_losses: BTreeSet::new(),
             together: None,
         }
@@ -378,14 +379,13 @@ impl<'o> Writer<'o> {
         let time = expires_ms.map(|at| at.to_string());
         let time = time.as_ref().map(String::as_bytes);
         let replaces = existing == Existing::Replace;
-        let is_long = matches!(value, Value::Long(_));
         let dialect = match value.outline() {
             Value::Other(kind) => {
                 self.tally.skip_key(&self.bar, key, kind);
                 return Ok(Written::Skipped);
             }
-            Value::String(value) if !is_long => {
-                let mut words = vec![b"SET".as_slice(), key, value];
+            Value::String(text) if !matches!(value, Value::Long(_)) => {
+                let mut words = vec![b"SET".as_slice(), key, text];
                 words.extend(time.into_iter().flat_map(|at| [b"PXAT", at]));
                 words.extend((!replaces).then_some(b"NX".as_slice()));
                 self.queue(*db, &words, key);
@@ -400,6 +400,30 @@ impl<'o> Writer<'o> {
         if value.has_foreign_suggestions() && self.dialect()? != Dialect::Marline {
             self.lose(foreign_suggestions(key));
         }
+        let whole;
+        let value = match (value, value.outline()) {
+            (Value::Long(long), Value::Module(outline)) => {
+                if self.dialect()? == Dialect::Marline && modules::has_commands(long, outline) {
+                    let link = &mut self.link;
+                    let reply = parts::write(link, (*db, key), (value, dialect), time, existing)?;
+                    // Some limits of commands do not apply to RESTORE, such as that of a document that grows.
+                    if !resp::is_error(&reply, b"ERR") {
+                        return Ok(Written::Answered(reply));
+                    }
+                }
+                if !replaces && self.link.call(*db, &[b"EXISTS", key])? == Reply::Int(1) {
+                    return Ok(Written::Answered(Reply::Nil));
+                }
+                if let Some(reason) = self.reason_against_whole(long)? {
+                    return Ok(Written::Answered(Reply::Error(reason.into_bytes())));
+                }
+                let module = long.whole_module(outline).map_err(Failure::error)?;
+                whole = Value::Module(Box::new(module));
+                &whole
+            }
+            _ => value,
+        };
+        let is_long = matches!(value, Value::Long(_));
         let bytes = value.bytes();
         let has_parts = !matches!(value, Value::Module(_));
         let is_large = has_parts && bytes > SMALL_BYTES && bytes > self.whole_bytes_max()?;
@@ -418,6 +442,23 @@ impl<'o> Writer<'o> {
         words.extend(replaces.then_some(b"REPLACE".as_slice()));
         self.queue(*db, &words, key);
         Ok(Written::Queued)
+    }
+
+    /// Why a long value cannot be sent in one request, if it cannot.
+    fn reason_against_whole(&mut self, long: &LongValue) -> Result<Option<String>, Failure> {
+        let bytes = long.totals.bytes;
+        let lack = if bytes > self.request_bytes_max()? {
+            "exceeds the target's proto-max-bulk-len or client-query-buffer-limit"
+        } else if !modules::has_memory_for(long, modules::SENT_COPIES) {
+            "needs five times as much free memory in this process"
+        } else {
+            return Ok(None);
+        };
+        let mebibytes = bytes >> 20;
+        Ok(Some(format!(
+            "it has to be sent whole, and a request of {mebibytes} MiB {lack}; a data directory from \
+             `marline restore` has no such limit"
+        )))
     }
 
     /// Whether the target might misread the payload of a stream, so that only `XADD` is safe.
@@ -479,16 +520,21 @@ impl<'o> Writer<'o> {
 
     /// The size of the largest collection that is sent in one command.
     fn whole_bytes_max(&mut self) -> Result<usize, Failure> {
-        if let Some(bytes) = self.whole_bytes_max {
+        Ok(WHOLE_BYTES_MAX.min(self.request_bytes_max()? / 2))
+    }
+
+    /// The length of the longest argument that the target accepts, as far as it is known.
+    fn request_bytes_max(&mut self) -> Result<usize, Failure> {
+        if let Some(bytes) = self.request_bytes_max {
             return Ok(bytes);
         }
-        let mut bytes = WHOLE_BYTES_MAX;
+        let mut bytes = usize::MAX;
         for name in ["proto-max-bulk-len", "client-query-buffer-limit"] {
             if let Some(Ok(limit)) = self.link.setting(name)?.map(|it| it.parse::<usize>()) {
-                bytes = bytes.min(limit / 2);
+                bytes = bytes.min(limit);
             }
         }
-        Ok(*self.whole_bytes_max.insert(bytes))
+        Ok(*self.request_bytes_max.insert(bytes))
     }
 
     /// Adds a command to the batch, which may then be sent. `label`: what errors name.

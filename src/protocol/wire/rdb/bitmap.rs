@@ -9,7 +9,7 @@ use std::io::Read;
 use roaring::RoaringTreemap;
 
 use super::error::RdbError;
-use super::input::Input;
+use super::input::{DECODED_RATIO_MAX, Input};
 use super::value::Value;
 use crate::config::VALUE_BYTES_MAX;
 
@@ -23,6 +23,7 @@ pub(super) fn read<R: Read>(input: &mut Input<R>) -> Result<Value, RdbError> {
     if len > VALUE_BYTES_MAX as u64 {
         return Ok(Value::Other("bitmap of more than 512 MiB".into()));
     }
+    input.reserve(len as usize + DECODED_RATIO_MAX * serialized.len())?;
     let bits = RoaringTreemap::deserialize_from(serialized.as_slice()).ok();
     let bits = bits.filter(|it| it.max().is_none_or(|last| last / 8 < len));
     let bits = bits.ok_or_else(|| input.error("a bitmap is invalid"))?;

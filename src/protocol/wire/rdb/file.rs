@@ -8,6 +8,7 @@ use crc::{Digest, Table};
 
 use super::input::CRC64;
 use super::long::LongValue;
+use super::module::OpenModule;
 use super::output::{length, string};
 use super::packed::TrailingLength;
 use super::value::{Id, Stream, Value};
@@ -48,6 +49,7 @@ pub struct OpenValue(Format);
 enum Format {
     Elements(ElementLayout),
     Stream(OpenStream),
+    Module(OpenModule),
 }
 
 impl Encoder {
@@ -161,6 +163,11 @@ impl Encoder {
             let open = self.begin_stream(outline, totals.elements, totals.bytes);
             return OpenValue(Format::Stream(open));
         }
+        if let Value::Module(outline) = &long.outline {
+            self.begin_key(key, read::MODULE);
+            let open = OpenModule::begin(outline, totals.elements, &mut self.out);
+            return OpenValue(Format::Module(open));
+        }
         let layout = ElementLayout::new(&long.outline, totals.earliest_ms, self.dialect);
         self.begin_key(key, layout.kind);
         layout.write_head(totals.elements, &mut self.out);
@@ -171,6 +178,7 @@ impl Encoder {
     pub fn part(&mut self, open: &mut OpenValue, part: Value) {
         match (&mut open.0, part) {
             (Format::Elements(layout), part) => layout.write_elements(&part, &mut self.out),
+            (Format::Module(open), part) => open.add(&part, &mut self.out),
             (Format::Stream(open), Value::Stream(part)) => {
                 for (id, fields) in part.entries {
                     self.entry(open, id, fields);

@@ -6,6 +6,7 @@ use std::io::{ErrorKind, Read};
 use crc::{CRC_64_REDIS, Crc, Digest, Table};
 
 use super::error::{RdbError, UNREADABLE};
+use crate::machine::allocator;
 use crate::wire::request::OwnedArgs;
 
 /// The buffer grows with what was read: most payloads of RESTORE are short.
@@ -13,6 +14,11 @@ const BUFFER_BYTES_MIN: u64 = 512;
 const BUFFER_BYTES_MAX: u64 = 256 * 1024;
 /// Minimum length of a match in LZF.
 const LZF_MATCH_MIN: usize = 2;
+/// Three bytes of LZF stand for at most 264.
+const LZF_RATIO_MAX: u64 = 88;
+const INVALID_LZF: &str = "invalid compressed string";
+/// The most memory that an uncompressed byte takes once it is decoded: two bytes can be one element.
+pub(super) const DECODED_RATIO_MAX: usize = 16;
 
 /// CRC-64 with the reflected Jones polynomial, as in Redis.
 pub(super) static CRC64: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
@@ -44,6 +50,33 @@ pub(super) struct Input<R> {
     pub(super) is_module_wanted: fn(&str) -> bool,
     /// The field names of the [templates](super::template) that were read, by their ids.
     pub(super) templates: BTreeMap<u64, OwnedArgs>,
+    /// The limit on the memory of a payload. A dump has none.
+    pub(super) allowance: Option<Allowance>,
+}
+
+/// Limits the memory of a value that is being decoded.
+pub(super) struct Allowance {
+    /// Whether the process can spare so many further bytes.
+    may_take: fn(usize) -> bool,
+    /// The bytes that the process had allocated before the value.
+    requested_before: usize,
+    /// The bytes of the value for which no further question is needed.
+    granted: usize,
+    /// The length of the payload, which no string exceeds.
+    payload_bytes: u64,
+    pub(super) is_exceeded: bool,
+}
+
+impl Allowance {
+    pub(super) fn new(may_take: fn(usize) -> bool, payload_bytes: usize) -> Allowance {
+        Allowance {
+            may_take,
+            requested_before: allocator::requested_bytes(),
+            granted: 0,
+            payload_bytes: payload_bytes as u64,
+            is_exceeded: false,
+        }
+    }
 }
 
 impl<R: Read> Input<R> {
@@ -57,7 +90,27 @@ impl<R: Read> Input<R> {
             begin: 0,
             is_module_wanted: |_| false,
             templates: BTreeMap::new(),
+            allowance: None,
         }
+    }
+
+    /// Asks for the memory of the next step, which adds at most so many bytes to the value.
+    pub(super) fn reserve(&mut self, bytes: usize) -> Result<(), RdbError> {
+        let Some(allowance) = &mut self.allowance else {
+            return Ok(());
+        };
+        let taken = allocator::requested_bytes().saturating_sub(allowance.requested_before);
+        if taken + bytes <= allowance.granted {
+            return Ok(());
+        }
+        // A question may be slow, so it covers many short steps. Any of them may double the vectors of the value.
+        let ahead = taken / 8;
+        if (allowance.may_take)(bytes + 2 * (taken + ahead)) {
+            allowance.granted = taken + ahead + bytes;
+            return Ok(());
+        }
+        allowance.is_exceeded = true;
+        Err(self.error("the value exceeds the memory"))
     }
 
     pub(super) fn offset(&self) -> u64 {
@@ -100,7 +153,8 @@ impl<R: Read> Input<R> {
         };
         self.buffer.truncate(*read.as_ref().unwrap_or(&0));
         match read {
-            Ok(count) => Ok(count == 0),
+            Ok(0) => Ok(true),
+            Ok(count) => self.reserve(DECODED_RATIO_MAX * count).map(|()| false),
             Err(error) => Err(self.error(format!("{UNREADABLE}: {error}"))),
         }
     }
@@ -138,7 +192,20 @@ impl<R: Read> Input<R> {
 
     /// Reads `count` bytes. Memory is allocated only for bytes that exist.
     pub(super) fn bytes(&mut self, count: u64) -> Result<Vec<u8>, RdbError> {
-        let (mut bytes, mut missing) = (Vec::new(), count);
+        let payload_bytes = self.allowance.as_ref().map_or(0, |it| it.payload_bytes);
+        if !(BUFFER_BYTES_MAX..payload_bytes).contains(&count) {
+            return self.append_bytes(Vec::new(), count);
+        }
+        // A long string is allocated once, and the caller may copy it.
+        self.reserve(2 * count as usize)?;
+        let allowance = self.allowance.take();
+        let bytes = self.append_bytes(Vec::with_capacity(count as usize), count);
+        self.allowance = allowance;
+        bytes
+    }
+
+    fn append_bytes(&mut self, mut bytes: Vec<u8>, count: u64) -> Result<Vec<u8>, RdbError> {
+        let mut missing = count;
         while missing > 0 {
             let piece = self.piece(missing)?;
             bytes.extend_from_slice(piece);
@@ -177,7 +244,12 @@ impl<R: Read> Input<R> {
             Length::Encoded(3) => {
                 let (packed_length, length) = (self.length()?, self.length()?);
                 let packed = self.bytes(packed_length)?;
-                unpack(&packed, length).ok_or_else(|| self.error("invalid compressed string"))
+                if length > LZF_RATIO_MAX * packed_length {
+                    return Err(self.error(INVALID_LZF));
+                }
+                // The caller may copy the string.
+                self.reserve(2 * length as usize)?;
+                unpack(&packed, length as usize).ok_or_else(|| self.error(INVALID_LZF))
             }
             Length::Encoded(_) => Err(self.error("unknown string encoding")),
         }
@@ -225,12 +297,15 @@ fn decimal(number: i32) -> Vec<u8> {
 ///   000nnnnn  n+1 literal bytes
 ///   lllddddd (l=7: length byte) d    copies l+2 bytes from d+1 bytes before; they may overlap with the copy
 /// ```
-fn unpack(packed: &[u8], length: u64) -> Option<Vec<u8>> {
-    let mut out = Vec::new();
+fn unpack(packed: &[u8], length: usize) -> Option<Vec<u8>> {
+    let mut out = Vec::with_capacity(length);
     let mut rest = packed.iter();
     while let Some(&first) = rest.next() {
         if first < 32 {
             let (literal, after) = rest.as_slice().split_at_checked(usize::from(first) + 1)?;
+            if out.len() + literal.len() > length {
+                return None;
+            }
             out.extend_from_slice(literal);
             rest = after.iter();
         } else {
@@ -240,13 +315,13 @@ fn unpack(packed: &[u8], length: u64) -> Option<Vec<u8>> {
             }
             let back = (usize::from(first & 0x1f) << 8 | usize::from(*rest.next()?)) + 1;
             let from = out.len().checked_sub(back)?;
+            if out.len() + count > length {
+                return None;
+            }
             for at in from..from + count {
                 out.push(out[at]);
             }
         }
-        if out.len() as u64 > length {
-            return None;
-        }
     }
-    (out.len() as u64 == length).then_some(out)
+    (out.len() == length).then_some(out)
 }

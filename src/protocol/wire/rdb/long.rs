@@ -5,14 +5,15 @@
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use super::value::Value;
+use super::value::{Module, Part, Value};
 
 /// Keeps the elements of a [`LongValue`].
 pub trait PartStore: Debug + Send + Sync {
     /// The number of parts.
     fn count(&self) -> usize;
 
-    /// One part: a value of the same type, with at least one element. That of a stream has only entries.
+    /// One part: a value of the same type, with at least one element. That of a stream has only entries. The parts
+    /// of a module's value are pieces of its [long strings](Part::Long), except those of a list of suggestions.
     ///
     /// # Errors
     /// The reason why it cannot be read.
@@ -32,6 +33,8 @@ pub struct Totals {
     pub latest_ms: u64,
     /// Whether a part has a [disputed length](Value::has_disputed_length).
     pub has_disputed_length: bool,
+    /// Whether a part has [foreign suggestions](Value::has_foreign_suggestions).
+    pub has_foreign_suggestions: bool,
 }
 
 impl Totals {
@@ -40,6 +43,7 @@ impl Totals {
         self.elements += part.element_count();
         self.bytes += part.bytes();
         self.has_disputed_length |= part.has_disputed_length();
+        self.has_foreign_suggestions |= part.has_foreign_suggestions();
         let Value::ExpiringHash(_, times) = part else {
             self.latest_ms = u64::MAX;
             return;
@@ -52,11 +56,14 @@ impl Totals {
     }
 }
 
-/// A string or a collection with at least one element. It is equal only to its clones.
+/// A value with at least one element. It is equal only to its clones.
 #[derive(Debug, Clone)]
 pub struct LongValue {
-    /// The value without its elements: its type, and the last ids and consumer groups of a stream.
+    /// The value without its elements: its type, the last ids and consumer groups of a stream, and the numbers of a
+    /// module's value.
     pub outline: Value,
+    /// Of a filter: the first chunk of `SCANDUMP`. The parts are the other ones.
+    pub first_chunk: Option<Vec<u8>>,
     /// The totals of its parts.
     pub totals: Totals,
     store: Arc<dyn PartStore>,
@@ -81,6 +88,7 @@ impl LongValue {
         };
         LongValue {
             outline,
+            first_chunk: None,
             totals,
             store,
             earlier_ms: 0,
@@ -94,6 +102,38 @@ impl LongValue {
             part.expire_earlier(self.earlier_ms);
             Ok(part)
         })
+    }
+
+    /// Reads the whole value of a module, whose outline is `outline`.
+    ///
+    /// # Errors
+    /// The reason why a part cannot be read.
+    pub fn whole_module(&self, outline: &Module) -> Result<Module, String> {
+        let mut whole = outline.clone();
+        let mut parts = self.parts();
+        if outline.suggestions().is_some() {
+            whole.parts = vec![Part::Integer(self.totals.elements as u64)];
+            for part in parts {
+                let Value::Module(part) = part? else {
+                    unreachable!("the parts of suggestions are suggestions");
+                };
+                whole.parts.extend(part.parts.into_iter().skip(1));
+            }
+            return Ok(whole);
+        }
+        for own in &mut whole.parts {
+            if let Part::Long(bytes) = *own {
+                let mut text = Vec::with_capacity(bytes);
+                while text.len() < bytes {
+                    let Some(Value::String(piece)) = parts.next().transpose()? else {
+                        unreachable!("the parts have all bytes of the long strings");
+                    };
+                    text.extend(piece);
+                }
+                *own = Part::String(text);
+            }
+        }
+        Ok(whole)
     }
 
     pub(super) fn expire_earlier(&mut self, ms: u64) {

@@ -103,8 +103,16 @@ pub(super) fn parts<R: Read>(input: &mut Input<R>) -> Result<Vec<Part>, RdbError
     }
 }
 
-/// Appends the value of a module. Redis saves signed integers with the code of unsigned ones, too.
+/// Appends the value of a module.
 pub(super) fn write(module: &Module, out: &mut Vec<u8>) {
+    write_type(module, out);
+    for part in &module.parts {
+        write_part(part, out);
+    }
+    length(END, out);
+}
+
+fn write_type(module: &Module, out: &mut Vec<u8>) {
     let position = |letter| MODULE_LETTERS.iter().position(|it| *it == letter);
     let letters = module
         .name
@@ -112,24 +120,87 @@ pub(super) fn write(module: &Module, out: &mut Vec<u8>) {
         .map(|it| position(it).expect("the name of a type has no other letters"));
     let name = letters.fold(0, |id, letter| id << 6 | letter as u64);
     length(name << VERSION_BITS | u64::from(module.version), out);
-    for part in &module.parts {
+}
+
+/// Appends a part; of a long string, what precedes its bytes.
+fn write_part(part: &Part, out: &mut Vec<u8>) {
+    match part {
+        // Redis saves signed integers with the code of unsigned ones, too.
+        Part::Integer(number) => {
+            length(UNSIGNED, out);
+            length(*number, out);
+        }
+        Part::Float(number) => {
+            length(FLOAT, out);
+            out.extend(number.to_le_bytes());
+        }
+        Part::Double(number) => {
+            length(DOUBLE, out);
+            out.extend(number.to_le_bytes());
+        }
+        Part::String(text) => {
+            length(STRING, out);
+            string(text, out);
+        }
+        Part::Long(bytes) => {
+            length(STRING, out);
+            length(*bytes as u64, out);
+        }
+    }
+}
+
+/// A [long](super::long) value of a module that is being written.
+pub(super) struct OpenModule {
+    /// The parts of its outline that are not written.
+    rest: std::vec::IntoIter<Part>,
+    /// The bytes of a string, or the suggestions, that precede them.
+    missing: usize,
+}
+
+impl OpenModule {
+    /// Appends what precedes the first of so many elements.
+    pub(super) fn begin(outline: &Module, elements: usize, out: &mut Vec<u8>) -> OpenModule {
+        write_type(outline, out);
+        if outline.suggestions().is_some() {
+            write_part(&Part::Integer(elements as u64), out);
+            return OpenModule {
+                rest: Vec::new().into_iter(),
+                missing: elements,
+            };
+        }
+        let mut open = OpenModule {
+            rest: outline.parts.clone().into_iter(),
+            missing: 0,
+        };
+        open.advance(out);
+        open
+    }
+
+    /// Appends the next part of the long value. The last one ends it.
+    pub(super) fn add(&mut self, part: &Value, out: &mut Vec<u8>) {
         match part {
-            Part::Integer(number) => [UNSIGNED, *number]
-                .into_iter()
-                .for_each(|it| length(it, out)),
-            Part::Float(number) => {
-                length(FLOAT, out);
-                out.extend(number.to_le_bytes());
+            Value::String(piece) => out.extend_from_slice(piece),
+            Value::Module(suggestions) => {
+                for own in &suggestions.parts[1..] {
+                    write_part(own, out);
+                }
             }
-            Part::Double(number) => {
-                length(DOUBLE, out);
-                out.extend(number.to_le_bytes());
-            }
-            Part::String(text) => {
-                length(STRING, out);
-                string(text, out);
+            _ => unreachable!("a module's value has no such part"),
+        }
+        self.missing -= part.element_count();
+        self.advance(out);
+    }
+
+    /// Appends the outline up to the next missing bytes, or to its end.
+    fn advance(&mut self, out: &mut Vec<u8>) {
+        while self.missing == 0 {
+            let Some(part) = self.rest.next() else {
+                return length(END, out);
+            };
+            write_part(&part, out);
+            if let Part::Long(bytes) = part {
+                self.missing = bytes;
             }
         }
     }
-    length(END, out);
 }

@@ -84,8 +84,21 @@ pub(super) fn is_disputed(word: &[u8]) -> bool {
     DISPUTED_ENTRY_BYTES.contains(&(LONG_STRING_HEADER_BYTES + word.len()))
 }
 
+/// The most entries that [`listpack`] reads from these bytes.
+pub(super) fn listpack_entries_max(bytes: &[u8]) -> usize {
+    /// Only the count in the header of a longer listpack is relied on, and then checked.
+    const SHORT_BYTES_MAX: usize = 64 << 10;
+    let stated = bytes.get(4..).and_then(<[u8]>::first_chunk);
+    match stated.map(|it| u16::from_le_bytes(*it)) {
+        Some(count) if count < u16::MAX && bytes.len() > SHORT_BYTES_MAX => count.into(),
+        // An entry has two bytes or more.
+        _ => bytes.len() / 2,
+    }
+}
+
 pub(super) fn listpack(bytes: &[u8], out: &mut OwnedArgs) -> Option<()> {
     let mut rest = bytes.get(LISTPACK_HEADER_BYTES..)?;
+    let mut entries_left = listpack_entries_max(bytes);
     loop {
         let before = rest.len();
         let first = byte(&mut rest)?;
@@ -99,6 +112,7 @@ pub(super) fn listpack(bytes: &[u8], out: &mut OwnedArgs) -> Option<()> {
             0xf0 => Some(length(&mut rest)?),
             _ => None,
         };
+        entries_left = entries_left.checked_sub(1)?;
         match text {
             Some(count) => out.push(take(&mut rest, count)?),
             None => {

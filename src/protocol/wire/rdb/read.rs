@@ -4,7 +4,7 @@ use std::io::Read;
 
 use super::bitmap::{self, BITMAP};
 use super::error::RdbError;
-use super::input::Input;
+use super::input::{DECODED_RATIO_MAX, Input};
 use super::packed::{self, Unpack};
 use super::value::Value;
 use super::{VALKEY_VERSIONS, VERSION_WITH_TEMPLATES, module, stream, template};
@@ -163,6 +163,7 @@ fn unpack<R: Read>(
     out: &mut OwnedArgs,
 ) -> Result<(), RdbError> {
     let bytes = input.string()?;
+    input.reserve(DECODED_RATIO_MAX * bytes.len())?;
     unpack(&bytes, out).ok_or_else(|| input.error("a collection is invalid"))
 }
 

@@ -21,7 +21,7 @@ use std::io::Read;
 use std::ops::RangeInclusive;
 
 use super::error::RdbError;
-use super::input::Input;
+use super::input::{DECODED_RATIO_MAX, Input};
 use super::output::{length, string};
 use super::packed::{self, TrailingLength, to_listpack};
 use super::value::{Group, Id, Message, Pending, Producers, Stream, Times};
@@ -66,7 +66,15 @@ pub(super) fn read<R: Read>(kind: u8, input: &mut Input<R>) -> Result<Stream, Rd
     for _ in 0..input.length()? {
         let (first, node) = (input.string()?, input.string()?);
         bytes_left = bytes_left.saturating_add(2 * node.len());
-        node_entries(&first, &node, &mut bytes_left, &mut stream.entries)
+        input.reserve(
+            2 * node.len() + 2 * DECODED_RATIO_MAX * packed::listpack_entries_max(&node),
+        )?;
+        // A few bytes can repeat a long field many times.
+        let mut admit = |bytes: usize| {
+            bytes_left = bytes_left.checked_sub(bytes)?;
+            input.reserve(bytes).ok()
+        };
+        node_entries(&first, &node, &mut admit, &mut stream.entries)
             .ok_or_else(|| input.error("a node of a stream is invalid"))?;
     }
     // Versions of Redis have miscounted the length. The nodes are right.
@@ -108,6 +116,7 @@ fn producers<R: Read>(input: &mut Input<R>) -> Result<Producers, RdbError> {
             // A few bytes can repeat a long name many times.
             bytes_left = (bytes_left.checked_sub(producer.len()))
                 .ok_or_else(|| input.error("the producers of a stream are too long"))?;
+            input.reserve(producer.len())?;
             messages.push(Message {
                 producer: producer.clone(),
                 name: input.string()?,
@@ -124,11 +133,11 @@ fn producers<R: Read>(input: &mut Input<R>) -> Result<Producers, RdbError> {
     })
 }
 
-/// Appends the entries of a node, whose fields and values have at most `bytes_left` bytes.
+/// Appends the entries of a node, as long as `admit` accepts the bytes of their fields and values.
 fn node_entries(
     first: &[u8],
     node: &[u8],
-    bytes_left: &mut usize,
+    admit: &mut dyn FnMut(usize) -> Option<()>,
     entries: &mut Vec<(Id, OwnedArgs)>,
 ) -> Option<()> {
     let mut words = OwnedArgs::default();
@@ -161,10 +170,8 @@ fn node_entries(
             return None;
         }
         if options & DELETED == 0 {
-            // A few bytes can repeat a long field many times.
             let bytes = |words: Args<'_>| words.iter().map(<[u8]>::len).sum::<usize>();
-            *bytes_left =
-                bytes_left.checked_sub(bytes(values) + bytes(fields) * usize::from(is_same))?;
+            admit(bytes(values) + bytes(fields) * usize::from(is_same))?;
             let id = (
                 ms.wrapping_add_signed(differences.0),
                 seq.wrapping_add_signed(differences.1),

@@ -28,7 +28,7 @@ pub enum Value {
     Stream(Box<Stream>),
     /// The value of a module.
     Module(Box<Module>),
-    /// A string or a collection whose elements are not in memory.
+    /// A value whose elements are not in memory.
     Long(Box<LongValue>),
     /// A value that was skipped: what it is.
     Other(Cow<'static, str>),
@@ -64,7 +64,7 @@ impl Value {
         }
     }
 
-    /// The number of elements, members, fields or entries; for a string, of its bytes.
+    /// The number of elements, members, fields, entries or suggestions; for a string, of its bytes.
     pub fn element_count(&self) -> usize {
         match self {
             Value::String(text) => text.len(),
@@ -72,7 +72,8 @@ impl Value {
             Value::Hash(all) | Value::ExpiringHash(all, _) => all.args().len() / 2,
             Value::Stream(stream) => stream.entries.len(),
             Value::Long(long) => long.totals.elements,
-            Value::Module(_) | Value::Other(_) => 0,
+            Value::Module(module) => module.suggestions().map_or(0, |(count, _)| count),
+            Value::Other(_) => 0,
         }
     }
 
@@ -102,7 +103,11 @@ impl Value {
             matches!(own, [Part::String(text), Part::Double(score)]
                 if !is_suggestion_of_redis(text.strip_suffix(&[0]).unwrap_or(text), *score))
         };
-        matches!(self, Value::Module(it) if it.name == SUGGESTIONS && it.parts.windows(2).any(is_foreign))
+        match self {
+            Value::Module(it) => it.name == SUGGESTIONS && it.parts.windows(2).any(is_foreign),
+            Value::Long(long) => long.totals.has_foreign_suggestions,
+            _ => false,
+        }
     }
 
     /// Whether it is a stream with a field or value of 16,378, 2,097,146 or 268,435,450 bytes, for which no payload
@@ -129,7 +134,7 @@ impl Value {
         match self {
             Value::String(text) => text.len(),
             Value::Stream(stream) => stream.entries.iter().map(|(_, fields)| bytes(fields)).sum(),
-            Value::Module(module) => module.parts.iter().map(Part::bytes).sum(),
+            Value::Module(module) => module.bytes(),
             Value::Long(long) => long.totals.bytes,
             value => value.words().map_or(0, bytes),
         }
@@ -169,12 +174,32 @@ pub enum Part {
     Double(f64),
     /// A string.
     String(Vec<u8>),
+    /// In the outline of a [`LongValue`]: a string of so many bytes, which are in its next parts.
+    Long(usize),
+}
+
+impl Module {
+    /// The approximate size of its payload.
+    pub fn bytes(&self) -> usize {
+        self.parts.iter().map(Part::bytes).sum()
+    }
+
+    /// Of a list of suggestions: their number, and the parts after it.
+    pub fn suggestions(&self) -> Option<(usize, &[Part])> {
+        match self.parts.as_slice() {
+            [Part::Integer(count), rest @ ..] if self.name == SUGGESTIONS => {
+                Some((*count as usize, rest))
+            }
+            _ => None,
+        }
+    }
 }
 
 impl Part {
     fn bytes(&self) -> usize {
         match self {
             Part::String(text) => ELEMENT_BYTES + text.len(),
+            Part::Long(bytes) => ELEMENT_BYTES + bytes,
             Part::Integer(_) | Part::Float(_) | Part::Double(_) => ELEMENT_BYTES,
         }
     }

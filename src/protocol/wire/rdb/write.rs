@@ -2,7 +2,7 @@
 //! libraries in the same way, any number of opcodes with the code.
 
 use super::error::RdbError;
-use super::input::{Input, crc64};
+use super::input::{Allowance, Input, crc64};
 use super::output::{length, string};
 use super::packed::TrailingLength;
 use super::value::{Stream, Value};
@@ -43,12 +43,8 @@ pub enum PayloadError {
     Footer,
     /// The value is invalid.
     Value,
-}
-
-impl From<RdbError> for PayloadError {
-    fn from(_: RdbError) -> PayloadError {
-        PayloadError::Value
-    }
+    /// The process cannot spare the memory for the value.
+    Memory,
 }
 
 /// Reads what DUMP has returned, also that of Redis and Valkey.
@@ -67,15 +63,40 @@ pub fn read_payload_with(
     payload: &[u8],
     is_wanted: fn(&str) -> bool,
 ) -> Result<Value, PayloadError> {
+    read_payload_within(payload, is_wanted, |_| true)
+}
+
+/// As [`read_payload_with`], but asks `may_take` for further bytes of memory as the value grows. A compressed payload
+/// stands for up to 88 times its length, and a bitmap or a stream for far more.
+///
+/// # Errors
+/// It is damaged, from an unknown version, or needs more memory.
+pub fn read_payload_within(
+    payload: &[u8],
+    is_wanted: fn(&str) -> bool,
+    may_take: fn(usize) -> bool,
+) -> Result<Value, PayloadError> {
     let (bytes, version) = without_footer(payload)?;
+    read_within(bytes, may_take, |input| {
+        input.is_module_wanted = is_wanted;
+        let kind = input.byte()?;
+        read::require_known(kind, version, input)?;
+        read::read(kind, VALKEY_VERSIONS.contains(&version), input)
+    })
+}
+
+/// Lets `read` decode all of these bytes, with the memory that `may_take` grants.
+fn read_within<T>(
+    bytes: &[u8],
+    may_take: fn(usize) -> bool,
+    read: impl FnOnce(&mut Input<&[u8]>) -> Result<T, RdbError>,
+) -> Result<T, PayloadError> {
     let mut input = Input::new(bytes);
-    input.is_module_wanted = is_wanted;
-    let kind = input.byte()?;
-    read::require_known(kind, version, &input)?;
-    let value = read::read(kind, VALKEY_VERSIONS.contains(&version), &mut input)?;
-    match input.offset() == bytes.len() as u64 {
-        true => Ok(value),
-        false => Err(PayloadError::Value),
+    input.allowance = Some(Allowance::new(may_take, bytes.len()));
+    match read(&mut input) {
+        Ok(value) if input.offset() == bytes.len() as u64 => Ok(value),
+        _ if input.allowance.is_some_and(|it| it.is_exceeded) => Err(PayloadError::Memory),
+        _ => Err(PayloadError::Value),
     }
 }
 
@@ -104,17 +125,22 @@ fn push_footer(version: u16, out: &mut Vec<u8>) {
 /// Reads what FUNCTION DUMP has returned: the code of each library.
 ///
 /// # Errors
-/// It is damaged, from an unknown version, or contains something else.
-pub fn read_libraries(payload: &[u8]) -> Result<Vec<Vec<u8>>, PayloadError> {
+/// It is damaged, from an unknown version, contains something else, or needs more memory than `may_take` grants.
+pub fn read_libraries(
+    payload: &[u8],
+    may_take: fn(usize) -> bool,
+) -> Result<Vec<Vec<u8>>, PayloadError> {
     let (bytes, _) = without_footer(payload)?;
-    let (mut input, mut libraries) = (Input::new(bytes), Vec::new());
-    while !input.is_at_end()? {
-        if input.byte()? != LIBRARY {
-            return Err(PayloadError::Value);
+    read_within(bytes, may_take, |input| {
+        let mut libraries = Vec::new();
+        while !input.is_at_end()? {
+            if input.byte()? != LIBRARY {
+                return Err(input.error("expected a library"));
+            }
+            libraries.push(input.string()?);
         }
-        libraries.push(input.string()?);
-    }
-    Ok(libraries)
+        Ok(libraries)
+    })
 }
 
 /// The code of libraries as FUNCTION DUMP returns it.

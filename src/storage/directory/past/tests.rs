@@ -54,6 +54,7 @@ fn directory(snapshots: &[[u64; 3]], entries: &[[u64; 3]]) -> Past {
         map: None,
         timelines: vec![timeline],
         flushes: Vec::new(),
+        overflow: None,
     }
 }
 

@@ -9,7 +9,7 @@ use std::f64::consts::LN_10;
 
 use super::key::{Content, ModuleKey, NO_EVENT, Stored, checked_len};
 use super::sketch::{Checked, Grid, MALFORMED, Steps, ln, long_word, word, write_fields};
-use super::{Effects, Rejection, Source};
+use super::{Effects, Keep, Rejection, Source};
 use crate::command::modules::{ModuleCall, cms};
 use crate::command::parse::double;
 use crate::store::working;
@@ -269,7 +269,7 @@ fn merge(
     Ok(merged)
 }
 
-fn save(stored: Stored<'_>) -> (u16, Vec<Part>) {
+fn save(stored: Stored<'_>, keep: Keep<'_>) -> (u16, Vec<Part>) {
     let Ok(Sketch {
         grid,
         total,
@@ -281,7 +281,7 @@ fn save(stored: Stored<'_>) -> (u16, Vec<Part>) {
     let mut parts = [grid.width.into(), grid.depth.into(), total]
         .map(Part::Integer)
         .to_vec();
-    parts.push(Part::String(counters.to_vec()));
+    parts.push(keep(counters));
     (0, parts)
 }
 

@@ -42,7 +42,7 @@ pub(super) const EFFECTS: Effects = Effects {
     plan: Some(plan),
     merge: None,
     text: Some(text),
-    save: |value| (3, vec![Part::String(text(value))]),
+    save: |value, keep| (3, vec![keep(&text(value))]),
     load,
 };
 
@@ -174,6 +174,20 @@ pub fn text_of_dump(value: &Module) -> Option<Vec<u8>> {
     let flat =
         flat_of_dump(value.version, &value.parts).filter(|_| value.name == json::TYPE.name)?;
     Some(print::plain(Value::of_bytes(&flat)))
+}
+
+/// The most memory for the records of a document in a dump, besides their bytes; 0 for another type.
+pub(super) fn parsing_bytes(value: &Module) -> usize {
+    /// The memory for a member or an element in all forms of the document.
+    const CHILD_BYTES: usize = 64;
+    let children = match (value.version, value.parts.first()) {
+        _ if value.name != json::TYPE.name => 0,
+        // In CBOR, one byte can be an element.
+        (4, Some(Part::String(bytes))) => bytes.len(),
+        (_, Some(Part::String(text))) => text.split(|&it| it == b',').count(),
+        _ => 0,
+    };
+    CHILD_BYTES * children
 }
 
 fn flat_of_dump(version: u16, parts: &[Part]) -> Option<Vec<u8>> {

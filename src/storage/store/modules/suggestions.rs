@@ -13,7 +13,7 @@ mod entry;
 use std::collections::BTreeMap;
 
 use super::key::{Content, ModuleKey, NO_EVENT, Records, Stored};
-use super::{Effects, Rejection};
+use super::{Effects, Keep, Rejection};
 use crate::command::modules::{ModuleCall, suggestions};
 use crate::command::parse::{double, is};
 use crate::wire::rdb::value::Part;
@@ -126,7 +126,7 @@ fn added<'a>(
 }
 
 /// Each release of Redis reads version 1.
-fn save(stored: Stored<'_>) -> (u16, Vec<Part>) {
+fn save(stored: Stored<'_>, _: Keep<'_>) -> (u16, Vec<Part>) {
     let all = records(Some(stored));
     let count = all.map_or(0, Records::count);
     let mut parts = vec![Part::Integer(count as u64)];

@@ -12,7 +12,7 @@ mod estimates;
 
 use super::key::{Content, ModuleKey, NO_EVENT, Stored};
 use super::sketch::{Checked, Steps, write_fields};
-use super::{Effects, Rejection, Source};
+use super::{Effects, Keep, Rejection, Source};
 use crate::command::modules::{ModuleCall, tdigest};
 use crate::command::parse::double;
 use crate::store::working;
@@ -251,7 +251,7 @@ fn estimate(head: &Head, curve: &Curve, operation: u8, point: f64, reply: &mut R
     }
 }
 
-fn save(stored: Stored<'_>) -> (u16, Vec<Part>) {
+fn save(stored: Stored<'_>, _: Keep<'_>) -> (u16, Vec<Part>) {
     let Ok(Digest { head, centroids }) = Digest::compressed(&Steps::default(), stored.as_bytes())
     else {
         return (0, Vec::new());

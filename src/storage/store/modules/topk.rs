@@ -12,7 +12,7 @@ use std::cmp::Reverse;
 
 use super::key::{Content, ModuleKey, Stored, checked_len};
 use super::sketch::{Checked, Steps, word, write_fields};
-use super::{Effects, Rejection};
+use super::{Effects, Keep, Rejection};
 use crate::command::modules::{ModuleCall, topk};
 use crate::command::parse::double;
 use crate::store::working;
@@ -156,7 +156,7 @@ fn read(sketch: &Draft<'_>, call: ModuleCall<'_>, reply: &mut Reply<'_>) -> Chec
     Ok(())
 }
 
-fn save(stored: Stored<'_>) -> (u16, Vec<Part>) {
+fn save(stored: Stored<'_>, keep: Keep<'_>) -> (u16, Vec<Part>) {
     let Ok(sketch) = Draft::of(stored.as_bytes()) else {
         return (0, Vec::new());
     };
@@ -164,7 +164,7 @@ fn save(stored: Stored<'_>) -> (u16, Vec<Part>) {
     let mut parts = [k as u64, grid.width.into(), grid.depth.into()]
         .map(Part::Integer)
         .to_vec();
-    parts.extend([Part::Double(decay), Part::String(sketch.buckets().to_vec())]);
+    parts.extend([Part::Double(decay), keep(sketch.buckets())]);
     let before_items = parts.len();
     for listed in sketch.heap() {
         // Redis reads a single zero byte as no item, so the empty item has two.

@@ -6,6 +6,7 @@
 
 use super::layout::{HALVINGS_MAX, HEAD_BYTES, SETTINGS_BYTES, Settings, SubFilter, sub_filters};
 use crate::command::modules::{ModuleCall, bloom};
+use crate::store::modules::Keep;
 use crate::store::modules::filters::{self, BAD_DATA, NOT_FOUND, number, take_integer};
 use crate::store::modules::key::{Content, ModuleKey, Stored, checked_len};
 use crate::wire::rdb::value::Part::{self, Double, Integer};
@@ -88,14 +89,19 @@ impl Outline {
     }
 }
 
+/// The first chunk of BF.SCANDUMP.
+pub(in crate::store::modules) fn first_chunk(filter: &[u8]) -> Vec<u8> {
+    let mut chunk = items(filter).to_le_bytes().to_vec();
+    chunk.extend((sub_filters(filter).count() as u32).to_le_bytes());
+    chunk.extend(&filter[..SETTINGS_BYTES]);
+    chunk.extend(sub_filters(filter).flat_map(SubFilter::encode));
+    chunk
+}
+
 /// BF.SCANDUMP.
 pub(super) fn scan(filter: &[u8], position: i64, reply: &mut Reply<'_>) {
     if position == 0 {
-        let mut chunk = items(filter).to_le_bytes().to_vec();
-        chunk.extend((sub_filters(filter).count() as u32).to_le_bytes());
-        chunk.extend(&filter[..SETTINGS_BYTES]);
-        chunk.extend(sub_filters(filter).flat_map(SubFilter::encode));
-        return filters::reply_pair(1, Some(&chunk), reply);
+        return filters::reply_pair(1, Some(&first_chunk(filter)), reply);
     }
     match filters::rest_at(sub_filters(filter).map(SubFilter::range), position) {
         Some(rest) => filters::reply_chunk(position, &filter[rest], reply),
@@ -132,7 +138,7 @@ pub(super) fn load_chunk(
     Ok(())
 }
 
-pub(super) fn save(value: Stored<'_>) -> (u16, Vec<Part>) {
+pub(super) fn save(value: Stored<'_>, keep: Keep<'_>) -> (u16, Vec<Part>) {
     let filter = value.as_bytes().unwrap_or_default();
     let mut parts = vec![
         Integer(items(filter)),
@@ -149,7 +155,7 @@ pub(super) fn save(value: Stored<'_>) -> (u16, Vec<Part>) {
             Double(it.bits_per_item),
             Integer(it.bits),
             Integer(it.exponent.into()),
-            Part::String(filter[it.range()].to_vec()),
+            keep(&filter[it.range()]),
             Integer(it.items),
         ]);
     }

@@ -1,7 +1,7 @@
 //! The effects of the commands on [Bloom filters](bloom). An addition changes bits in place, and saves only their
 //! bytes for the undo.
 
-mod dump;
+pub(super) mod dump;
 mod layout;
 
 use super::filters::{self, BAD_DATA, EXISTS, NOT_FOUND};

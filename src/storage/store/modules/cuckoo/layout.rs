@@ -10,12 +10,13 @@
 use std::ops::Range;
 
 use crate::command::modules::cuckoo::Options;
+use crate::store::modules::Keep;
 use crate::store::modules::filters::{number, take_integer};
 use crate::store::modules::key::{Content, Stored, checked_len};
 use crate::store::murmur::hash64;
 use crate::wire::rdb::value::Part;
 
-pub(super) const HEADER_BYTES: usize = 38;
+pub(in crate::store::modules) const HEADER_BYTES: usize = 38;
 pub(super) const FIRST_SLOT: usize = HEADER_BYTES + 8;
 /// The version of a dump. Earlier ones have the default options.
 const VERSION: u16 = 4;
@@ -163,7 +164,7 @@ impl Header {
     }
 }
 
-pub(super) fn save(value: Stored<'_>) -> (u16, Vec<Part>) {
+pub(super) fn save(value: Stored<'_>, keep: Keep<'_>) -> (u16, Vec<Part>) {
     let (filter, mut parts) = (value.as_bytes().unwrap_or_default(), Vec::new());
     if let Some(it) = Header::of(filter) {
         parts.extend([it.count, it.buckets, it.items, it.deletions].map(Part::Integer));
@@ -172,7 +173,7 @@ pub(super) fn save(value: Stored<'_>) -> (u16, Vec<Part>) {
         );
         for sub_filter in it.sub_filters() {
             parts.push(Part::Integer(sub_filter.buckets as u64));
-            parts.push(Part::String(filter[sub_filter.range()].to_vec()));
+            parts.push(keep(&filter[sub_filter.range()]));
         }
     }
     (VERSION, parts)

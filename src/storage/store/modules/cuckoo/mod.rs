@@ -2,7 +2,7 @@
 
 mod draft;
 mod editor;
-mod layout;
+pub(super) mod layout;
 
 use super::filters::{self, BAD_DATA, EXISTS, NOT_FOUND};
 use super::key::ModuleKey;
