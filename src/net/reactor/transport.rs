@@ -23,6 +23,8 @@ use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, CertificateError, ClientConfig, ClientConnection, Connection};
 use rustls::{Error, InvalidMessage, ServerConfig, ServerConnection};
 
+/// The ciphertext of a connection that waits for its socket: the default of rustls.
+pub const CIPHERTEXT_BYTES_MAX: usize = 64 << 10;
 /// The types of records: the first byte of everything that is TLS, and of no text.
 const RECORD_TYPES: RangeInclusive<u8> = 0x14..=0x17;
 /// Label of the value that identifies a connection (RFC 9266).

@@ -275,6 +275,8 @@ pub struct Balancer {
     pub trusted_proxies: TrustedProxies,
     /// When the certificates in use expire.
     pub certificates: Expiry,
+    /// Whether its clients use TLS.
+    pub encrypts_clients: bool,
     /// Whether clients are disconnected as soon as they have their replies.
     pub is_draining: bool,
 }
@@ -349,6 +351,7 @@ impl Balancer {
             io_threads: 0,
             trusted_proxies: TrustedProxies::default(),
             certificates: Expiry::default(),
+            encrypts_clients: false,
             is_draining: false,
         }
     }

@@ -171,6 +171,7 @@ impl Contents {
         if let Some(login) = self.login {
             cx.app.login = login;
         }
+        cx.app.encrypts_clients = self.tls.is_some();
         cx.net.set_tls(self.tls.map(|tls| tls.config));
         cx.net.set_outgoing_tls(self.node_tls);
     }

@@ -24,6 +24,7 @@ use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
+use crate::reactor::transport::CIPHERTEXT_BYTES_MAX;
 
 use super::balancer::{Balancer, Client, Upstream};
 use super::budget::{Budget, Watermark};
@@ -125,6 +126,7 @@ pub(super) fn regulate(cx: &mut Cx<'_, Balancer>, id: ConnId) {
     if is_unread {
         // Output counts by its unsent bytes. Its first buffer also has sent ones, and its last one spare capacity.
         bytes += READ_BYTES;
+        bytes += usize::from(app.encrypts_clients) * CIPHERTEXT_BYTES_MAX;
     }
     if let Some(former) = former.and_then(|key| app.upstreams.get_mut(key)) {
         bytes += former.partial.capacity();
