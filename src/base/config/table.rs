@@ -175,7 +175,7 @@ pub static SETTINGS: [Setting; 129] = [
     row("lfu-log-factor", "10", Integer(0, 1_000_000), Shared, "how slowly the access counter of a key grows (policies with lfu)"),
     row("lfu-decay-time", "1", Integer(0, 1_000_000), Shared, "minutes after which the counter of an unused key is decremented; 0: never"),
     row("activedefrag", "yes", Choice(&["yes", "no"]), Shared, "whether values are moved in the background, so that the memory of deleted ones returns to the system; no: only near the hard limit"),
-    row("tracking-table-max-keys", "1000000", Integer(0, i64::MAX), Shared, "keys that are remembered for client-side caching; beyond, clients remove keys from their caches; 0: no limit"),
+    row("tracking-table-max-keys", "1000000", Integer(0, i64::MAX), Shared, "keys that are remembered for client-side caching; beyond that or an eighth of the memory, clients remove keys from their caches; 0: any number"),
     row("cluster-slot-stats-enabled", "no", Words(&["no", "yes", "cpu", "net", "mem"]), Shared, "what CLUSTER SLOT-STATS reports besides key counts, separated by blanks: CPU time (cpu), traffic (net), memory (mem), or all (yes); with cpu or net, every command is timed"),
     row("notify-keyspace-events", "", Events, Shared, "keyspace events to publish, in Redis's letters"),
     row("stream-idmp-duration", "100", Integer(1, 86_400), Shared, "seconds for which a new stream recognizes the messages of idempotent producers"),

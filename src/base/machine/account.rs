@@ -46,11 +46,17 @@ pub fn can_take(bytes: usize) -> bool {
     (allocator::requested_bytes() + bytes).cast_signed() <= HARD_CEILING.load(Ordering::Relaxed)
 }
 
-/// Whether a command may take so many more bytes while it runs; see [`Account::spare`].
-pub fn can_spare(bytes: usize) -> bool {
+/// As [`Account::spare_bytes`], without a new measurement.
+#[inline]
+pub fn spare_bytes() -> usize {
     let requested = allocator::requested_bytes().cast_signed();
     let spare = within_simulation(SPARE_CEILING.load(Ordering::Relaxed) - requested);
-    let spare = spare.max(0).cast_unsigned();
+    spare.max(0).cast_unsigned()
+}
+
+/// Whether a command may take so many more bytes while it runs; see [`Account::spare`].
+pub fn can_spare(bytes: usize) -> bool {
+    let spare = spare_bytes();
     // Nothing is measured during the command, so what it has freed must not stay resident.
     if (spare / 8..=spare).contains(&bytes) {
         allocator::return_free_pages();
@@ -224,6 +230,15 @@ impl Account {
     /// Whether less than a quarter of the reserve is left, once the `pending` bytes are taken.
     pub fn is_exhausted(&self, pending: usize) -> bool {
         self.spare() < pending.cast_signed() - (self.reserve / 4).cast_signed()
+    }
+
+    /// The eighths of the reserve that are left once the `pending` bytes are taken. This decides whether clients are
+    /// closed, so it includes what is set aside: a snapshot may be using that for a moment.
+    #[inline]
+    pub fn eighths_left(&self, pending: usize) -> isize {
+        let left =
+            self.room() + (self.set_aside + self.reserve).cast_signed() - pending.cast_signed();
+        left / (self.reserve / 8).max(1).cast_signed()
     }
 
     /// The memory that so many of the requested bytes take, with their share of the allocator's rounding.

@@ -25,6 +25,7 @@ use crate::command::spec::CommandSpec;
 use crate::command::stream_id::ReadFrom;
 use crate::command::{parse, resolve};
 use crate::engine::keyspace::View;
+use crate::exec::sizes::Limits;
 use crate::node::clients::answer;
 use crate::node::clients::blocked::{BlockedCommand, Ending, Interest, Serving, State, Waiter};
 use crate::node::clients::client::Client;
@@ -184,6 +185,9 @@ pub fn wait(
     }
     if lacks_answer_to_wait(ctx, many) {
         return Some(Flow::Continue);
+    }
+    if let Some(text) = Limits::of(ctx.node).waiting_error(&keys) {
+        return Some(ctx.error(text));
     }
     let mut ticket = park(ctx, spec, args, shard, timeout_ms);
     if ticket.origin == Origin::Peer {

@@ -13,7 +13,7 @@ use crate::wire::request::Args;
 use super::account::{self, Shown};
 use super::admit::{self, Needs, Space};
 use super::call::{self, Call};
-use super::sizes::Limits;
+use super::sizes::{FEW_ARGUMENTS, Limits, SHORT_BYTES};
 use super::{blocking, documents, later, migrate, script};
 use crate::features::loans::remote;
 use crate::features::tiering::{units, values};
@@ -119,6 +119,11 @@ pub fn execute(
             let build = || call.shown();
             let shown = call.sent.map_or(Shown::Built(&build), Shown::Args);
             account::call(ctx, call.spec, shown, |ctx| script::run(ctx, call, &inner))
+        }
+        _ if (args.len() > FEW_ARGUMENTS || ctx.request.bytes > SHORT_BYTES)
+            && let Some(text) = Limits::of(ctx.node).arguments_error(spec, step, args) =>
+        {
+            account::call(ctx, spec, Shown::Args(args), |ctx| ctx.error(text))
         }
         Step::Data(Ok(command))
             if ctx.node.engine.has_value_files()

@@ -45,6 +45,7 @@ pub(super) fn begin<'a>(
     if !is_single {
         engine.keyspace.begin_unit();
         ctx.run.has_lasting_effect = false;
+        ctx.run.published_bytes = 0;
     }
     engine.keyspace.take_saw_uncommitted();
     ctx.scope = Scope {

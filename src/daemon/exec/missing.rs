@@ -31,6 +31,8 @@ pub struct RunState {
     pub missing: Option<Missing>,
     /// Whether one has done what no undo takes back. The later ones then have to do without waiting.
     pub has_lasting_effect: bool,
+    /// The bytes of the messages that they have published.
+    pub published_bytes: usize,
     /// The bytes of further cold values for which a transaction or script is undone. At 0 the reactor reads them.
     pub awaitable_bytes: usize,
     /// What its queries do if their index is not ready.

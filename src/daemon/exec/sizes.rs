@@ -3,8 +3,11 @@
 use marline_indexes::search::catalog::Growth;
 
 use crate::command::data::{Command, Counted, Many};
+use crate::command::id::CommandId;
 use crate::command::modules::{ModuleCall, ModuleType};
 use crate::command::op::Action;
+use crate::command::spec::CommandSpec;
+use crate::command::stream_id::GroupRead;
 use crate::config::VALUE_BYTES_MAX;
 use crate::config::memory::MemoryLimit;
 use crate::engine::keyspace::Keyspace;
@@ -13,14 +16,22 @@ use crate::node::Node;
 use crate::node::peers::Peers;
 use crate::store::modules::key::checked_len;
 use crate::store::stored_key::StoredKey;
+use crate::store::types::stream_groups;
 use crate::store::{modules, working};
 use crate::wire::rdb::write;
 use crate::wire::reply::NO_MEMORY_LEFT;
+use crate::wire::request::Args;
 
+use super::command::Step;
 use super::overload::COPIES;
 
 /// Requests and changes of more bytes need memory for their copies before they are accepted.
 pub const LONG_BYTES: usize = 1 << 20;
+/// A request with no more arguments and no more bytes needs no memory for its arguments.
+pub(super) const FEW_ARGUMENTS: usize = 16;
+pub(super) const SHORT_BYTES: usize = 4 << 10;
+/// The copies of the name of a key or channel that a client waits for.
+const NAME_COPIES: usize = 4;
 /// A value may grow by so many bytes beyond `maxmemory`, as by any short write.
 const UNCHECKED_GROWTH_BYTES_MAX: usize = 64 << 10;
 /// Keys that a full node always deletes with one command.
@@ -66,6 +77,96 @@ impl<'n> Limits<'n> {
             .or_else(|| self.removal_error(db, command))
     }
 
+    /// The error of a command for which the process lacks the memory that each of its arguments takes.
+    #[cold]
+    pub(super) fn arguments_error(
+        self,
+        spec: &CommandSpec,
+        step: &Step<'_>,
+        args: Args<'_>,
+    ) -> Option<&'static str> {
+        use CommandId::{Psubscribe, Ssubscribe, Subscribe, Watch};
+        /// A watched key or a subscription, in the sets of its client and of the node.
+        const LISTENED_BYTES: usize = 400;
+        /// A source of a command, while that runs.
+        const SOURCE_BYTES: usize = 72;
+        let copies = match (spec.id, step) {
+            (Watch, _) => NAME_COPIES,
+            // The name is also sent on each link, in a buffer that doubles.
+            (Psubscribe | Ssubscribe | Subscribe, _) => NAME_COPIES + 2 * self.links(),
+            (_, Step::Data(Ok(Command::Many(_)))) if args.len() > FEW_ARGUMENTS => {
+                return working::ask(args.len() * SOURCE_BYTES).err();
+            }
+            _ => return None,
+        };
+        let kept_bytes = args
+            .iter()
+            .map(|it| LISTENED_BYTES + copies * it.len())
+            .sum();
+        // The keys may be those of another leader, and all nodes know the subscriptions.
+        if kept_bytes > LONG_BYTES.max(self.spare_of_others() / 2) {
+            return Some(REPLICAS_LACK_MEMORY);
+        }
+        self.lasting_error(kept_bytes)
+    }
+
+    /// The error of a blocking command that is about to wait for these keys, if the process lacks the memory for that.
+    pub(super) fn waiting_error(self, keys: &[&[u8]]) -> Option<&'static str> {
+        /// A key in the queues of blocked clients.
+        const AWAITED_BYTES: usize = 800;
+        let bytes = keys.iter().map(|it| AWAITED_BYTES + NAME_COPIES * it.len());
+        self.lasting_error(bytes.sum())
+    }
+
+    /// The error for memory that a client keeps. Unlike that of a command, the small amounts of many clients add up.
+    fn lasting_error(self, bytes: usize) -> Option<&'static str> {
+        const GRANTED_BYTES: usize = 16 << 10;
+        (bytes > GRANTED_BYTES && bytes > self.account.spare_bytes())
+            .then(|| working::refuse(bytes))
+    }
+
+    /// The number of links to other nodes.
+    fn links(self) -> usize {
+        self.peers.map_or(0, |it| it.links.iter().count())
+    }
+
+    /// The error of a unit whose published messages have so many bytes. They are kept until its commit, and then all
+    /// sent on each link.
+    pub(crate) fn messages_error(self, bytes: usize) -> Option<&'static str> {
+        if bytes <= LONG_BYTES {
+            return None;
+        }
+        let needed = bytes * (1 + 2 * self.links());
+        let lacks_memory =
+            needed > self.account.spare_bytes() || bytes * COPIES > self.spare_of_others();
+        lacks_memory.then(|| working::refuse(needed))
+    }
+
+    /// The error of an XREADGROUP whose new pending entries would exceed the memory. Each has the names of its group
+    /// and its consumer, in several records.
+    fn pending_error(self, db: u8, read: &GroupRead<'_>) -> Option<&'static str> {
+        /// These records besides the names, with their undo records.
+        const PENDING_BYTES: usize = 400;
+        let each = PENDING_BYTES + 8 * (read.group.len() + read.consumer.len());
+        let count = read.count.unwrap_or(usize::MAX);
+        let is_small = count.saturating_mul(each * read.keys.len()) <= LONG_BYTES;
+        if is_small || read.no_ack || self.keyspace.borrowed().is_some() {
+            return None;
+        }
+        let delivered = |key| {
+            let stored = self.keyspace.lookup(db, key, self.at_ms)?;
+            let undelivered = stream_groups::count_undelivered(stored.read(), read.group);
+            (undelivered < usize::MAX).then(|| undelivered.min(count))
+        };
+        let streams = read.keys.iter().zip(&read.after);
+        let new = streams.filter(|(_, after)| after.is_none());
+        let needed = each * new.filter_map(|(key, _)| delivered(key)).sum::<usize>();
+        let exceeds_others = needed > LONG_BYTES.max(self.spare_of_others());
+        working::ask(needed)
+            .err()
+            .or(exceeds_others.then_some(REPLICAS_LACK_MEMORY))
+    }
+
     pub(crate) fn spare_of_others(self) -> usize {
         self.peers
             .map_or(usize::MAX, |it| it.conditions.spare_bytes())
@@ -90,6 +191,7 @@ impl<'n> Limits<'n> {
                     .calls()
                     .find_map(|(key, call)| self.padding_error((db, key), call));
             }
+            Command::Many(Many::ReadGroup(read)) => return self.pending_error(db, read),
             Command::Many(Many::Restore { key, payload, .. }) => {
                 return self.payload_error((db, key), payload);
             }

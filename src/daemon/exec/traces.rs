@@ -7,17 +7,16 @@
 //! So do its bytes in those of hot keys and slots.
 
 use crate::node::context::Context;
-use crate::reactor::id::ConnId;
+use crate::node::pubsub::monitor;
 
 /// The most bytes of lines that a script holds: it may run millions of commands. Beyond that, they are sent, and appear
-/// again if it is undone. The lines of other units are bounded by their requests.
+/// again if it is undone. Other units hold more while the process can spare the memory.
 const HELD_BYTES_MAX: usize = 4 << 20;
 
-/// The encoded lines of `MONITOR` that a run has not sent yet.
+/// The lines of `MONITOR` that a run has not sent yet.
 #[derive(Default)]
 pub struct MonitorLines {
-    /// Each with its receiver.
-    lines: Vec<(ConnId, Vec<u8>)>,
+    lines: Vec<String>,
     bytes: usize,
 }
 
@@ -41,31 +40,31 @@ pub(super) fn on_error(ctx: &mut Context<'_, '_, '_>) {
     }
 }
 
-/// Sends a line to a monitor, or holds it while the present run may be undone.
-pub fn add_line(ctx: &mut Context<'_, '_, '_>, monitor: ConnId, line: Vec<u8>) {
+/// Sends a line to the monitors, or holds it while the present run may be undone.
+pub fn add_line(ctx: &mut Context<'_, '_, '_>, line: String) {
     // The run will be undone, and its next commands may follow from replies that no client gets.
     if ctx.run.missing.is_some() && ctx.in_script {
         return;
     }
     // A line for the client itself is part of its reply, and is discarded with that.
-    let is_own = monitor == ctx.conn;
-    match &mut ctx.run.monitored {
-        Some(held) if !is_own => {
-            held.bytes += line.len();
-            held.lines.push((monitor, line));
-            if ctx.in_script && held.bytes > HELD_BYTES_MAX {
-                send_lines(ctx);
-            }
+    let own = ctx.conn;
+    let is_held = ctx.run.monitored.is_some();
+    monitor::send(ctx, &line, |conn| conn == own || !is_held);
+    if let Some(held) = &mut ctx.run.monitored {
+        held.bytes += line.len();
+        held.lines.push(line);
+        if held.bytes > HELD_BYTES_MAX && (ctx.in_script || ctx.node.memory.account.spare() < 0) {
+            send_lines(ctx);
         }
-        _ => ctx.push(monitor, &line),
     }
 }
 
 #[cold]
 fn send_lines(ctx: &mut Context<'_, '_, '_>) {
     let held = ctx.run.monitored.take().unwrap_or_default();
-    for (monitor, line) in held.lines {
-        ctx.push(monitor, &line);
+    let own = ctx.conn;
+    for line in held.lines {
+        monitor::send(ctx, &line, |conn| conn != own);
     }
 }
 

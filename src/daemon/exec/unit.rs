@@ -101,11 +101,9 @@ impl<'a> Part<'a> {
                 permit: None,
             })
         };
-        queued
-            .iter()
-            .map(OwnedArgs::args)
-            .filter_map(part)
-            .collect()
+        let mut parts = Vec::with_capacity(queued.len());
+        parts.extend(queued.iter().map(OwnedArgs::args).filter_map(part));
+        parts
     }
 
     /// Parses it for the present database and time.

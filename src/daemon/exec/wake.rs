@@ -31,12 +31,18 @@ use crate::features::loans::access;
 const SILENCE_NANOS_MAX: Nanos = 1_200_000_000;
 /// How long the command of a notified node is kept.
 const NOTIFIED_NANOS_MAX: Nanos = 60_000_000_000;
+/// The replies to the readers of streams take this part of the spare memory at once, or at least so many bytes. They
+/// are copied again after their commit.
+const REPLIES_DIVISOR: isize = 8;
+const REPLIES_BYTES_MIN: isize = 1 << 20;
 
 /// Serves the clients of all keys that may have elements now.
 pub fn serve(node: &mut Node, net: &mut Net<'_, Node>, handle: Handle) {
     for (ticket, args) in std::mem::take(&mut node.waiting.blocked.unseen) {
         touch_consumer(node, net, &ticket, args.args());
     }
+    let spare = node.memory.account.spare();
+    let spare_min = spare - (spare / REPLIES_DIVISOR).max(REPLIES_BYTES_MIN);
     while let Some((key, interests)) = node.waiting.blocked.queues.take_ready() {
         let shard = node.engine.keyspace.shard_of(&key.1);
         // The keys are checked again at the next tick.
@@ -45,7 +51,11 @@ pub fn serve(node: &mut Node, net: &mut Net<'_, Node>, handle: Handle) {
         }
         for interest in interests {
             let mut after = 0;
+            // One entry of a stream may be copied for thousands of clients. Reading does not remove it, so the next
+            // tick can serve those for which the memory does not suffice now.
+            let copies_entries = matches!(interest, Interest::Entries | Interest::Group(..));
             while is_ready(&node.engine, &key, &interest)
+                && !(copies_entries && after > 0 && node.memory.account.spare() < spare_min)
                 && let Some((number, waiter)) =
                     node.waiting.blocked.queues.next(&key, &interest, after)
             {

@@ -24,7 +24,7 @@ use super::auth::permit::Permit;
 use super::clients::blocked::Waiter;
 use super::clients::client::{Client, ReplyMode};
 use super::clients::message::{Message, TaskResult};
-use super::clients::output;
+use super::clients::output::{self, Pushed};
 use super::clients::ticket::{Origin, Requester, SILENT, Ticket};
 use super::clients::transaction::Watcher;
 use super::peers::messages::Attempt;
@@ -411,7 +411,7 @@ impl<'c, 'n, 'o> Context<'c, 'n, 'o> {
 
     /// Pushes bytes to any client: after the reply of the present command if it is the same client. A client with more
     /// unread messages than `client-push-limit` is closed.
-    pub fn push(&mut self, conn: ConnId, bytes: &[u8]) {
+    pub fn push(&mut self, conn: ConnId, bytes: &Pushed) {
         if conn != self.conn {
             return output::push(self.node, self.net, conn, bytes);
         }
@@ -422,7 +422,8 @@ impl<'c, 'n, 'o> Context<'c, 'n, 'o> {
             self.net,
             conn,
             unsent,
-        ) {
+        ) || !output::has_memory_for_push(self.node, self.net, conn, unsent, bytes.len())
+        {
             return;
         }
         if self.in_transaction {

@@ -20,11 +20,14 @@ use crate::command::id::CommandId;
 use crate::node::clients::client::Clients;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
+use crate::shared::SHARED_BYTES_MIN;
 use crate::topology::map::NodeId;
+use crate::wire::reply::limit::escaped_len;
 use crate::wire::reply::{Reply, ReplyFormat};
 use crate::wire::request::Args;
 
 use super::clients::client::Client;
+use super::clients::output::{self, Pushed};
 use super::context::Context;
 use super::{Listeners, Node};
 
@@ -119,7 +122,7 @@ fn send(
     texts: [&[u8]; 2],
 ) -> usize {
     // Receivers are grouped by pattern: only the messages of the present pattern are kept.
-    let mut encoded: Vec<(ReplyFormat, Vec<u8>)> = Vec::new();
+    let mut encoded: Vec<(ReplyFormat, Pushed)> = Vec::new();
     let mut current = &None;
     for (conn, pattern) in receivers {
         let Some(client) = ctx.node.clients.get(*conn) else {
@@ -131,9 +134,17 @@ fn send(
             encoded.clear();
         }
         let known = encoded.iter().position(|(other, _)| *other == format);
+        let [_, message] = texts;
+        if known.is_none() && message.len() >= SHARED_BYTES_MIN {
+            // The buffer may double while the message is escaped.
+            let bytes = 2 * escaped_len(format, message) - message.len();
+            if !output::has_memory_for_push(ctx.node, ctx.net, *conn, 0, bytes) {
+                continue;
+            }
+        }
         let index = known.unwrap_or_else(|| {
             let bytes = encode(format, pattern.as_deref(), kind, texts);
-            encoded.push((format, bytes));
+            encoded.push((format, bytes.into()));
             encoded.len() - 1
         });
         ctx.push(*conn, &encoded[index].1);

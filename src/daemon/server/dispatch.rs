@@ -26,7 +26,7 @@ use crate::node::clients::client::{Client, ClientAddress, ReplyMode};
 use crate::node::clients::marks::Marks;
 use crate::node::context::{Context, DelayedReply, Flow, LateReply, Request};
 use crate::node::peers::messages::Attempt;
-use crate::node::pubsub::invalidation;
+use crate::node::pubsub::{invalidation, tracking};
 use crate::node::waits::Reason;
 use crate::order::outcome::{Failure, Outcome, Refusal};
 use crate::wire::number;
@@ -94,7 +94,8 @@ fn check_and_run(
         return flow;
     }
     if request_bytes > LONG_BYTES
-        && let Some(flow) = reject_long(ctx, spec, request_bytes)
+        && let bytes = request_bytes + tracked_weight(ctx.client(), args)
+        && let Some(flow) = reject_long(ctx, spec, bytes)
     {
         return flow;
     }
@@ -234,6 +235,11 @@ fn reject_long(
         return Some(Flow::Waits(Reason::Room));
     }
     Some(reject_in_turn(ctx, spec, Failure::failed(error?)))
+}
+
+/// The length of a request whose copies take as much memory as the tracking of these arguments, if they are keys.
+fn tracked_weight(client: &Client, args: Args<'_>) -> usize {
+    usize::from(client.tracking.is_some()) * args.len() * tracking::KEY_BYTES / 2
 }
 
 /// Rejects a request once all earlier ones of its client are answered.
@@ -658,7 +664,11 @@ fn queue(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, args: Args<'
     {
         return refuse(ctx, spec, Failure::failed(OUT_OF_MEMORY));
     }
-    let queued = ctx.client().transaction.as_ref().map_or(0, |it| it.bytes());
+    let queued = ctx
+        .client()
+        .transaction
+        .as_ref()
+        .map_or(0, |it| it.weight());
     if queued > LONG_BYTES
         && let Some(flow) = reject_long(ctx, spec, queued + ctx.request.bytes)
     {

@@ -505,7 +505,26 @@ impl Session {
         if let Some(client) = cx.app.clients.get_mut(conn) {
             let input = self.input.as_ref();
             client.connection.input_bytes = input.map_or(0, |input| input.bytes.len());
+            client.connection.input_excess = input.map_or(0, |it| {
+                it.bytes.capacity() - it.bytes.len() + it.parser.memory()
+            });
             client.pending.has_kept_input = input.is_some();
+        }
+    }
+
+    /// Refuses an incomplete request if the process is about to exceed its memory. One turn may read thousands of
+    /// clients, and those that are evicted free their memory only at its end.
+    fn refuse_if_exhausted(&mut self, cx: &mut Cx<'_, Node>) {
+        const SHORT_BYTES: usize = 1 << 10;
+        let len = self.input.as_ref().map_or(0, |it| it.len());
+        let may_close = |client: &&Client| client.peer.is_none() && !client.modes.no_evict;
+        if len > SHORT_BYTES
+            && self.phase == Phase::Open
+            && cx.app.memory.account.eighths_left(0) < client_memory::EXHAUSTED_EIGHTHS
+            && let Some(client) = cx.app.clients.get(cx.net.id()).filter(may_close)
+        {
+            let error = (!client.is_guarded()).then_some(NO_MEMORY_LEFT);
+            self.refuse_input(cx, len, "the free memory", error);
         }
     }
 
@@ -635,7 +654,10 @@ impl Protocol<Node> for Session {
             self.keep(cx, data);
             let len = self.input.as_ref().map_or(0, |input| input.len());
             match self.phase {
-                Phase::Open => self.resume(cx),
+                Phase::Open => {
+                    self.resume(cx);
+                    self.refuse_if_exhausted(cx);
+                }
                 Phase::Congested | Phase::Refusing(_) | Phase::Closing => {}
                 Phase::Draining if blocking::is_waiting(&cx.app.waiting, cx.net.id()) => {}
                 // Its balancer acknowledges the failure only after the client has read the earlier replies.
@@ -654,6 +676,7 @@ impl Protocol<Node> for Session {
             let announced = parser.announced_bytes();
             self.input = Some(Box::new(Input::new(&data[used..], announced, parser)));
             self.report_input(cx);
+            self.refuse_if_exhausted(cx);
         } else {
             cx.app.scratch.parser = parser;
         }

@@ -17,6 +17,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
 use ring::digest::{SHA256, digest};
 
+use crate::machine::account;
+
 /// Number of hexadecimal digits of a SHA-256 hash.
 const SHA256_CHARS: usize = 64;
 /// Length of a hash of argon2id.
@@ -71,12 +73,17 @@ fn parse_settings(settings: &str) -> Option<(Params, Vec<u8>)> {
     (is_valid && parts.next().is_none()).then_some((params, salt))
 }
 
-/// The argon2id hash of a password, with its settings. Takes about 20 milliseconds. Empty if the settings are invalid:
-/// it equals no hash.
+/// The argon2id hash of a password, with its settings. Takes about 20 milliseconds. Empty if the settings are invalid,
+/// or need more memory than usual and the process lacks it: that equals no hash.
 pub fn hash(settings: &str, password: &[u8]) -> String {
     let Some((params, salt)) = parse_settings(settings) else {
         return String::new();
     };
+    let [usual_kib, ..] = PARAMETERS;
+    let kib = params.m_cost();
+    if kib > usual_kib && !account::can_spare((kib as usize) << 10) {
+        return String::new();
+    }
     let argon2 = Argon2::new(Algorithm::Argon2id, Version::V0x13, params);
     let mut hash = [0; HASH_BYTES];
     match argon2.hash_password_into(password, &salt, &mut hash) {

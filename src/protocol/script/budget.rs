@@ -11,6 +11,8 @@ use std::rc::Rc;
 
 use mlua::{FromLuaMulti, Function, IntoLuaMulti, Lua, Value};
 
+use crate::machine::account;
+
 use super::commands::{COMMANDS, Stop};
 
 /// Instructions of the virtual machine that one function in Rust or the loading of a library may take: less than a
@@ -25,6 +27,8 @@ pub(super) const INSTRUCTION_BYTES: usize = 16;
 
 /// Memory of all scripts and their values.
 pub const MEMORY_BYTES_MAX: usize = 256 << 20;
+/// Memory that a run may take however little the process has left, in bytes.
+pub(super) const RUN_BYTES_MIN: usize = 1 << 20;
 /// Longest text that is decoded [`without_limit`]: its values take a few megabytes at most.
 const UNGUARDED_BYTES_MAX: usize = 64 << 10;
 
@@ -123,6 +127,29 @@ impl Budget {
             Some(_) => Err(mlua::Error::runtime("stopped")),
             None => Ok(()),
         }
+    }
+
+    /// Stops the script unless the process can spare so many bytes outside of the machine.
+    #[inline]
+    pub(super) fn require(&self, bytes: usize) -> mlua::Result<()> {
+        if bytes <= RUN_BYTES_MIN || account::can_spare(bytes) {
+            return Ok(());
+        }
+        self.stop.set(self.stop.get().or(Some(Stop::NoMemoryLeft)));
+        Err(mlua::Error::runtime("stopped"))
+    }
+
+    /// Counts a value that is about to be encoded into `out`, and requires the memory if that has to grow.
+    pub(super) fn count_encoded(&self, value: &Value, out: &Vec<u8>) -> mlua::Result<()> {
+        /// The most bytes of a number or a header.
+        const HEAD_BYTES: usize = 32;
+        let bytes = value.as_string().map_or(0, |text| text.as_bytes().len());
+        let len = out.len() + HEAD_BYTES + bytes;
+        if len > out.capacity() {
+            // The buffer doubles, and is then copied into the machine.
+            self.require(3 * len)?;
+        }
+        self.count_text(bytes)
     }
 
     /// Counts the conversion of a value, without the contents of a table.

@@ -14,6 +14,7 @@ use super::commands::Stop;
 use super::flow::{self, rule::Rule};
 use super::library::{self, Libraries};
 use super::machine::{Machine, Purpose};
+use crate::machine::account;
 
 /// A registered function.
 #[derive(Debug)]
@@ -113,7 +114,8 @@ impl Functions {
     pub fn replace(&mut self, libraries: Libraries) {
         self.functions.clear();
         for (name, code) in &libraries {
-            let library = match self.load(code) {
+            // A committed library cannot be refused.
+            let library = match self.load_within(code, usize::MAX) {
                 Ok(library) => library,
                 Err(reason) => {
                     log::error!("the library of functions {name} cannot be loaded: {reason}");
@@ -144,13 +146,17 @@ impl Functions {
 
     /// Loads a library, unless it is known. Nothing calls its functions yet.
     fn load(&mut self, code: &Arc<[u8]>) -> Result<Rc<Library>, String> {
+        self.load_within(code, account::spare_bytes())
+    }
+
+    fn load_within(&mut self, code: &Arc<[u8]>, spare_bytes: usize) -> Result<Rc<Library>, String> {
         if let Some(library) = self.loaded.get(code) {
             return Ok(Rc::clone(library));
         }
         let (name, text) = library::split(code)?;
         let (functions, chunk) = match library::is_table(code) {
             true => Registered::default(),
-            false => self.register(text)?,
+            false => self.register(text, spare_bytes)?,
         };
         let library = Rc::new(Library {
             name,
@@ -163,13 +169,13 @@ impl Functions {
     }
 
     /// Loads the code of a library, which must register a function.
-    fn register(&mut self, text: &[u8]) -> Result<Registered, String> {
+    fn register(&mut self, text: &[u8], spare_bytes: usize) -> Result<Registered, String> {
         if self.machine.is_none() {
             let machine = Machine::new(Purpose::Functions);
             self.machine = Some(machine.map_err(|error| format!("ERR no functions: {error}"))?);
         }
         let machine = self.machine.as_ref().ok_or_else(String::new)?;
-        let (functions, chunk) = machine.load(text)?;
+        let (functions, chunk) = machine.load(text, spare_bytes)?;
         match functions.is_empty() {
             true => Err("ERR No functions registered".to_owned()),
             false => Ok((functions, chunk)),
@@ -189,6 +195,9 @@ impl Functions {
         let (name, _) = library::split(code)?;
         if !replaces && libraries.contains_key(&name) {
             return Err(format!("ERR Library '{name}' already exists"));
+        }
+        if let Some(machine) = &self.machine {
+            machine.admit_code(code.len())?;
         }
         let code: Arc<[u8]> = code.into();
         let library = self.load(&code)?;
@@ -240,11 +249,8 @@ impl Functions {
 
 impl Machine {
     /// Runs the code of a library, which registers its functions.
-    fn load(&self, text: &[u8]) -> Result<Registered, String> {
-        self.begin();
-        self.lua.expire_registry_values();
-        let text = self.lua.create_string(text);
-        let loaded = text.and_then(|text| self.compile.call::<(Option<Table>, Value)>(text));
+    fn load(&self, text: &[u8], spare_bytes: usize) -> Result<Registered, String> {
+        let loaded = self.call_compiler::<(Option<Table>, Value)>(text, spare_bytes);
         if self.present.budget.stop.get() == Some(Stop::TooLong) {
             return Err("ERR Error registering functions: ERR FUNCTION LOAD timeout".to_owned());
         }

@@ -1,18 +1,21 @@
 //! A Lua machine with Redis's libraries, and one run in it.
 
+use std::borrow::Cow;
 use std::cell::Cell;
 use std::rc::Rc;
 
 use mlua::{
-    Function, HookTriggers, Lua, LuaOptions, MultiValue, RegistryKey, StdLib, Table, Value,
-    Variadic, VmState,
+    FromLuaMulti, Function, HookTriggers, Lua, LuaOptions, MultiValue, RegistryKey, StdLib, Table,
+    Value, Variadic, VmState,
 };
 
 use crate::config::REDIS_VERSION;
-use crate::wire::reply::{Reply, ReplyFormat};
+use crate::machine::account;
+use crate::wire::decode;
+use crate::wire::reply::{NO_MEMORY_LEFT, Reply, ReplyFormat};
 use crate::wire::request::{Args, OwnedArgs};
 
-use super::budget::{Budget, INSTRUCTIONS_CHECKED, MEMORY_BYTES_MAX, without_limit};
+use super::budget::{Budget, INSTRUCTIONS_CHECKED, MEMORY_BYTES_MAX, RUN_BYTES_MIN, without_limit};
 use super::commands::{COMMANDS, Stop};
 use super::error::{ErrorReply, failed, place, text};
 use super::{bits, json, library, msgpack, number, pack, pattern, value};
@@ -23,8 +26,8 @@ const COMMAND_INSTRUCTIONS: usize = 100;
 /// Buffers of a command and its reply that are longer are not kept for the next one.
 const KEPT_BYTES_MAX: usize = 64 << 10;
 
-/// Memory that a run may add to its machine however little the process has left, in bytes.
-const RUN_BYTES_MIN: usize = 1 << 20;
+/// A machine of this size accepts further scripts or libraries however little memory the process has left.
+const CODE_BYTES_MIN: usize = 4 << 20;
 
 /// Every integer up to this one is a number of Lua.
 const EXACT_MAX: u64 = 1 << 53;
@@ -167,17 +170,48 @@ impl Machine {
         self.collected_bytes.set(self.lua.used_memory());
     }
 
-    pub(super) fn compile(&self, text: &[u8]) -> Result<RegistryKey, String> {
-        let failed = |reason: &str| format!("ERR Error compiling script (new function): {reason}");
+    /// Fails if the process cannot keep further code with so many bytes.
+    pub(super) fn admit_code(&self, bytes: usize) -> Result<(), String> {
+        // The text itself, its string, and its constants or instructions.
+        let needed = 4 * bytes;
+        let fits = || {
+            self.lua.used_memory() + needed <= CODE_BYTES_MIN
+                || account::can_spare(needed + RUN_BYTES_MIN)
+        };
+        if !fits() {
+            self.lua.expire_registry_values();
+            self.end(0);
+        }
+        match fits() {
+            true => Ok(()),
+            false => Err(NO_MEMORY_LEFT.to_owned()),
+        }
+    }
+
+    /// Compiles a script or loads a library, with half of the spare bytes.
+    pub(super) fn call_compiler<R: FromLuaMulti>(
+        &self,
+        text: &[u8],
+        spare_bytes: usize,
+    ) -> mlua::Result<R> {
         self.begin();
         self.lua.expire_registry_values();
+        let bytes_max = self.lua.used_memory() + CODE_BYTES_MIN.max(spare_bytes / 2);
+        let usual = self.lua.set_memory_limit(bytes_max.min(MEMORY_BYTES_MAX))?;
+        let text = self.lua.create_string(text);
+        let result = text.and_then(|text| self.compile.call(text));
+        self.lua.set_memory_limit(usual)?;
+        self.end(spare_bytes);
+        result
+    }
+
+    pub(super) fn compile(&self, text: &[u8]) -> Result<RegistryKey, String> {
+        let failed = |reason: &str| format!("ERR Error compiling script (new function): {reason}");
         let text = match text.strip_prefix(b"#!") {
-            Some(rest) => self.lua.create_string([b"--", rest].concat()),
-            None => self.lua.create_string(text),
+            Some(rest) => Cow::Owned([b"--", rest].concat()),
+            None => Cow::Borrowed(text),
         };
-        let compiled =
-            text.and_then(|text| self.compile.call::<(Option<RegistryKey>, Value)>(text));
-        match compiled {
+        match self.call_compiler::<(Option<RegistryKey>, Value)>(&text, account::spare_bytes()) {
             Ok((Some(function), _)) => Ok(function),
             Ok((None, reason)) => Err(failed(&reason.to_string().unwrap_or_default())),
             Err(error) => Err(failed(&error.to_string())),
@@ -207,11 +241,16 @@ impl Machine {
 
 /// Appends the command that a script has passed as arguments.
 fn read_request(values: MultiValue, budget: &Budget, request: &mut OwnedArgs) -> mlua::Result<()> {
+    /// The buffer doubles, and a write is copied for the store and the log.
+    const COPIES: usize = 3;
+    let mut text_bytes = 0;
     for value in values {
         match value {
             Value::String(text) => {
                 let text = text.as_bytes();
                 budget.count_text(text.len())?;
+                text_bytes += text.len();
+                budget.require(COPIES * text_bytes)?;
                 request.push(&text);
             }
             Value::Integer(integer) if integer.unsigned_abs() <= EXACT_MAX => {
@@ -241,7 +280,10 @@ pub(super) fn execute(lua: &Lua, run: &Run, values: MultiValue) -> mlua::Result<
         true => ReplyFormat::Resp3,
         false => ReplyFormat::Resp2,
     };
-    let mut reply = Reply::new(&mut out, format).with_bytes_max(run.bytes_max.get());
+    // The buffer doubles when it grows.
+    let reply_bytes_max = RUN_BYTES_MIN.max(account::spare_bytes() / 3);
+    let mut reply =
+        Reply::new(&mut out, format).with_bytes_max(reply_bytes_max.min(run.bytes_max.get()));
     if !COMMANDS.with(|commands| commands.execute(request.args(), &mut reply)) {
         run.budget.stop.set(Some(Stop::ByCaller));
         return Err(mlua::Error::runtime("stopped"));
@@ -253,6 +295,15 @@ pub(super) fn execute(lua: &Lua, run: &Run, values: MultiValue) -> mlua::Result<
         ));
     }
     run.budget.count_text(out.len())?;
+    if out.len() > decode::SHORT_BYTES_MAX {
+        let is_string = out.starts_with(b"$");
+        let needed = if is_string {
+            out.len()
+        } else {
+            decode::decoded_bytes(&out)
+        };
+        run.budget.require(needed)?;
+    }
     let value = value::read(lua, &out, run.is_resp3.get());
     if request.bytes() + out.len() <= KEPT_BYTES_MAX {
         request.clear();

@@ -46,6 +46,8 @@ use machine::{Machine, Purpose, Run, describe, hash};
 
 /// Scripts that were sent with EVAL and are kept for EVALSHA.
 const EVALUATED_MAX: usize = 500;
+/// The most bytes of their texts. The latest one is always kept.
+const EVALUATED_BYTES_MAX: usize = 8 << 20;
 
 /// What a client calls.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,6 +74,8 @@ pub struct Scripts {
     scripts: BTreeMap<String, Script>,
     /// Those that were only evaluated, by the number of their last use.
     evaluated: BTreeMap<u64, String>,
+    /// Bytes of their texts.
+    evaluated_bytes: usize,
     /// The number of the last use.
     uses: u64,
     /// Whether no script is forgotten now.
@@ -134,17 +138,23 @@ impl Scripts {
         if let Some(hash) = self.hashes.get(text) {
             if !is_evaluated {
                 let last_use = self.scripts.get_mut(hash).and_then(|it| it.last_use.take());
-                last_use.and_then(|number| self.evaluated.remove(&number));
+                if let Some(number) = last_use {
+                    self.evaluated.remove(&number);
+                    self.evaluated_bytes -= text.len();
+                }
             }
             return Ok(hash.clone());
         }
         shebang(text)?;
-        let compiled = self.machine()?.compile(text)?;
+        let machine = self.machine()?;
+        machine.admit_code(text.len())?;
+        let compiled = machine.compile(text)?;
         let (hash, text) = (hash(text), Rc::<[u8]>::from(text));
         self.hashes.insert(Rc::clone(&text), hash.clone());
         self.uses += 1;
         let last_use = is_evaluated.then_some(self.uses);
         self.evaluated.extend(last_use.map(|it| (it, hash.clone())));
+        self.evaluated_bytes += usize::from(is_evaluated) * text.len();
         let script = Script {
             text,
             compiled,
@@ -159,11 +169,13 @@ impl Scripts {
     /// Forgets the least recently used scripts beyond the limit.
     fn forget_oldest(&mut self) {
         while !self.keeps_all
-            && self.evaluated.len() > EVALUATED_MAX
+            && (self.evaluated.len() > EVALUATED_MAX
+                || self.evaluated.len() > 1 && self.evaluated_bytes > EVALUATED_BYTES_MAX)
             && let Some((_, hash)) = self.evaluated.pop_first()
+            && let Some(script) = self.scripts.remove(&hash)
         {
-            let script = self.scripts.remove(&hash);
-            script.and_then(|script| self.hashes.remove(&script.text));
+            self.evaluated_bytes -= script.text.len();
+            self.hashes.remove(&script.text);
         }
     }
 

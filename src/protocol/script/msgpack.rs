@@ -112,7 +112,7 @@ fn write_integer(number: i64, out: &mut Vec<u8>) {
 }
 
 fn write(budget: &Budget, value: &Value, depth: usize, out: &mut Vec<u8>) -> mlua::Result<()> {
-    budget.count_value(value)?;
+    budget.count_encoded(value, out)?;
     match value {
         Value::Boolean(value) => out.push(0xc2 | u8::from(*value)),
         Value::Integer(number) => write_integer(*number, out),

@@ -139,7 +139,7 @@ fn pack(
             continue;
         }
         let value = values.next().unwrap_or_default();
-        budget.count_value(&value)?;
+        budget.count_encoded(&value, &out)?;
         let number = lua.coerce_number(value.clone())?;
         let text = lua.coerce_string(value)?;
         match (field, number, text) {

@@ -337,7 +337,7 @@ local function load_library(text)
   of_libraries.__index = while_loading
   local ok, failure = xpcall(setfenv(chunk, library_environment), handler)
   of_libraries.__index = globals
-  if not ok then return nil, "Error registering functions: " .. tostring(failure.err) end
+  if not ok then return nil, "Error registering functions: " .. tostring(failure.err or failure) end
   return registered
 end
 

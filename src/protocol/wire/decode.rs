@@ -75,6 +75,15 @@ impl Value {
     }
 }
 
+/// Replies of no more bytes are decoded however little memory the process has.
+pub const SHORT_BYTES_MAX: usize = 64 << 10;
+
+/// The most memory that replies take as [`Value`]s and in one further form, such as the tables of Lua.
+pub fn decoded_bytes(replies: &[u8]) -> usize {
+    const LINE_BYTES: usize = 64;
+    3 * replies.len() + LINE_BYTES * memchr::memmem::find_iter(replies, b"\r\n").count()
+}
+
 /// Limits of a [`Decoder`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
@@ -362,6 +371,11 @@ impl Decoder {
 
     fn continue_text(&mut self, mut text: Text) -> Result<Step, DecodeError> {
         let here = text.missing.min(self.input.len() - self.at);
+        if text.bytes.capacity() - text.bytes.len() < here {
+            // It doubles, but not beyond the announced length.
+            let further = text.missing.min(here.max(text.bytes.len()));
+            text.bytes.reserve_exact(further);
+        }
         text.bytes
             .extend_from_slice(&self.input[self.at..self.at + here]);
         text.missing -= here;

@@ -18,7 +18,7 @@
 
 mod json;
 mod json_items;
-mod limit;
+pub mod limit;
 mod relay;
 
 use json::json_string;
@@ -287,6 +287,9 @@ impl<'o> Reply<'o> {
 
     /// A status: `PONG`, `QUEUED`, `string`.
     pub fn simple(&mut self, text: &str) {
+        if self.overflows(text.len()) {
+            return;
+        }
         match self.format {
             ReplyFormat::Resp2 | ReplyFormat::Resp3 => {
                 self.out.push(b'+');
@@ -305,6 +308,9 @@ impl<'o> Reply<'o> {
 
     /// A status of a script, which need not be UTF-8. Blanks replace line breaks.
     pub fn simple_bytes(&mut self, text: &[u8]) {
+        if self.overflows(text.len()) {
+            return;
+        }
         let text = on_one_line(text);
         match (std::str::from_utf8(&text), self.format) {
             (Ok(text), _) => self.simple(text),
@@ -322,13 +328,15 @@ impl<'o> Reply<'o> {
         if self.would_exceed_limit(value) {
             return self.nil();
         }
-        match self.format {
+        let format = self.format;
+        match format {
             ReplyFormat::Resp2 | ReplyFormat::Resp3 => {
                 self.out.reserve(value.len() + 16);
                 self.length(b'$', value.len());
                 self.out.extend_from_slice(value);
                 self.end_line();
             }
+            _ if self.would_exceed_escaped(value) => self.nil(),
             ReplyFormat::Line => self.line_item(|out| quote::quoted(value, out)),
             ReplyFormat::Json => {
                 let as_key = str::from_utf8(value).map_or(AsKey::Pair, |_| AsKey::Same);
@@ -371,6 +379,9 @@ impl<'o> Reply<'o> {
         if self.format != ReplyFormat::Resp3 {
             return self.bulk(text);
         }
+        if self.overflows(text.len()) {
+            return;
+        }
         self.length(b'=', text.len() + 4);
         self.out
             .extend(format.iter().chain(b"   ").take(3).chain(b":"));
@@ -380,6 +391,9 @@ impl<'o> Reply<'o> {
 
     /// An integer of any length in RESP3; otherwise, or if it is no integer, a string. Blanks replace line breaks.
     pub fn big_number(&mut self, digits: &[u8]) {
+        if self.overflows(digits.len()) {
+            return;
+        }
         let digits = on_one_line(digits);
         let unsigned = digits.strip_prefix(b"-").unwrap_or(&digits);
         let is_integer = !unsigned.is_empty() && unsigned.iter().all(u8::is_ascii_digit);
@@ -412,6 +426,9 @@ impl<'o> Reply<'o> {
 
     /// A signed integer.
     pub fn int(&mut self, value: i64) {
+        if self.overflows(0) {
+            return;
+        }
         let mut digits = itoa::Buffer::new();
         let digits = digits.format(value).as_bytes();
         match self.format {
@@ -440,6 +457,9 @@ impl<'o> Reply<'o> {
 
     /// A floating-point number with these digits, or `inf`; a string in RESP2.
     pub fn decimal(&mut self, text: &str) {
+        if self.overflows(0) {
+            return;
+        }
         match self.format {
             ReplyFormat::Resp2 => self.bulk(text.as_bytes()),
             ReplyFormat::Resp3 => {
@@ -459,6 +479,9 @@ impl<'o> Reply<'o> {
 
     /// A boolean; an integer in RESP2 and in the line format.
     pub fn boolean(&mut self, value: bool) {
+        if self.overflows(0) {
+            return;
+        }
         match self.format {
             ReplyFormat::Resp2 | ReplyFormat::Line => self.int(i64::from(value)),
             ReplyFormat::Resp3 => {
@@ -474,6 +497,9 @@ impl<'o> Reply<'o> {
 
     /// No value, in place of a string.
     pub fn nil(&mut self) {
+        if self.overflows(0) {
+            return;
+        }
         match self.format {
             ReplyFormat::Resp2 => self.out.extend_from_slice(b"$-1\r\n"),
             ReplyFormat::Resp3 => self.out.extend_from_slice(b"_\r\n"),
@@ -486,6 +512,9 @@ impl<'o> Reply<'o> {
 
     /// No value, in place of an array.
     pub fn nil_array(&mut self) {
+        if self.overflows(0) {
+            return;
+        }
         match self.format {
             ReplyFormat::Resp2 => self.out.extend_from_slice(b"*-1\r\n"),
             _ => self.nil(),
@@ -505,6 +534,9 @@ impl<'o> Reply<'o> {
         let breaks = text.iter().rev().take_while(|byte| is_break(byte)).count();
         let text = &text[..text.len() - breaks];
         self.errors += 1;
+        if self.overflows(limit::ESCAPE_BYTES_MAX * text.len()) {
+            return;
+        }
         let flat = |out: &mut Vec<u8>| {
             out.push(b'-');
             quote::printable(text, out);
@@ -533,6 +565,9 @@ impl<'o> Reply<'o> {
 
     /// Appends `text` to the error that was written last. It contains nothing that JSON escapes.
     pub fn extend_error(&mut self, text: &str) {
+        if self.is_over_limit {
+            return;
+        }
         debug_assert!(self.is_complete());
         let end: &[u8] = match self.format {
             ReplyFormat::Resp2 | ReplyFormat::Resp3 => b"\r\n",
@@ -582,6 +617,9 @@ impl<'o> Reply<'o> {
     }
 
     fn aggregate(&mut self, mark: u8, len: usize, shape: Shape) {
+        if self.overflows(0) {
+            return;
+        }
         match self.format {
             ReplyFormat::Resp2 | ReplyFormat::Resp3 => self.length(mark, len),
             ReplyFormat::Line => {

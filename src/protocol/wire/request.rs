@@ -312,6 +312,11 @@ pub struct Parser {
 }
 
 impl Parser {
+    /// The memory that it takes for the positions and the unquoted texts of arguments, in bytes.
+    pub fn memory(&self) -> usize {
+        self.ranges.capacity() * size_of::<Range<usize>>() + self.unquoted.capacity()
+    }
+
     /// Returns true between two requests.
     #[inline]
     pub fn is_at_start(&self) -> bool {

@@ -17,6 +17,7 @@ use crate::command::modules::json;
 use crate::command::resolve;
 use crate::command::spec::{CommandSpec, flag};
 use crate::exec::command::Handle;
+use crate::exec::sizes::Limits;
 use crate::exec::{waits, wake};
 use crate::features::loans::aside;
 use crate::features::loans::state::{Loans, Progress};
@@ -48,8 +49,11 @@ const SLICE_NANOS: Nanos = 10_000_000;
 /// The response to a request for the leader of the meta shard that was not forwarded to it.
 pub const NOT_DIRECT: &str = "ERR this command must be sent within REPL FORWARD";
 
-/// Unsent bytes on a link at which commands that arrive on it wait.
+/// Unsent bytes on a link at which commands that arrive on it wait, and the least such limit if memory is short.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
+const RESPONSE_BYTES_MIN: usize = 1 << 20;
+/// That limit is this part of the spare memory: both nodes copy a frame of responses, and the links are several.
+const RESPONSE_DIVISOR: usize = 16;
 
 /// REPL FORWARD: a frame of requests.
 pub fn requests(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, handle: Handle) -> Flow {
@@ -235,6 +239,13 @@ fn run(
     awaited
 }
 
+#[cold]
+fn response_bytes_max(node: &Node) -> usize {
+    let of_others = Limits::of(node).spare_of_others();
+    let spare = node.memory.account.spare_bytes().min(of_others);
+    RESPONSE_BYTES_MAX.min(spare / RESPONSE_DIVISOR)
+}
+
 fn run_or_reject(
     node: &mut Node,
     net: &mut Net<'_, Node>,
@@ -264,7 +275,8 @@ fn run_or_reject(
         return None;
     }
     let response_bytes = peers.map_or(0, |peers| peers.forwarded.response_bytes(link));
-    let is_congested = net.out_len_of(link) + response_bytes > RESPONSE_BYTES_MAX;
+    let unsent = net.out_len_of(link) + response_bytes;
+    let is_congested = unsent > RESPONSE_BYTES_MIN && unsent > response_bytes_max(node);
     let lacks_catalog = !node.has_current_catalog() && shard != META;
     match () {
         () if is_congested => Some(Reason::Link),

@@ -37,6 +37,7 @@ use std::time::Duration;
 use crate::config::Options;
 use crate::config::address::{self, Address};
 use crate::node::catalog::renewal;
+use crate::node::clients::client_memory;
 use crate::node::peers::Peers;
 use crate::node::peers::handshake::{
     Identity, Initiator, NO_NODE, Progress, REMOTE_WITHOUT_SECRET, REMOVED, is_same_machine,
@@ -524,7 +525,8 @@ impl Protocol<Node> for LinkProtocol {
         loop {
             match self.decoder.next_value() {
                 Ok(Some(value)) => self.on_value(cx, value),
-                Ok(None) => return,
+                // The responses are now the unread replies of clients.
+                Ok(None) => return client_memory::evict(cx.app, &mut cx.net),
                 Err(error) => return self.reject(cx, &error.to_string()),
             }
         }

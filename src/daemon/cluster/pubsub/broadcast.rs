@@ -32,6 +32,7 @@ use crate::cluster::pause;
 use crate::command::id::CommandId;
 use crate::command::notification::Notification;
 use crate::command::{parse, resolve};
+use crate::exec::sizes::Limits;
 use crate::features::eviction::exchange;
 use crate::features::loans::{contention, turns};
 use crate::node::clients::answer;
@@ -68,6 +69,11 @@ const ANSWER_MAX: Duration = Duration::from_millis(500);
 /// PUBLISH and SPUBLISH. A shard channel is not tied to the nodes of a shard: its subscribers may be on any node.
 pub fn publish(ctx: &mut Context<'_, '_, '_>, command: CommandId, args: Args<'_>) -> Flow {
     if ctx.in_transaction {
+        ctx.run.published_bytes += size_of::<Notice>() + args.at(1).len() + args.at(2).len();
+        if let Some(text) = Limits::of(ctx.node).messages_error(ctx.run.published_bytes) {
+            ctx.abort = Some(text.into());
+            return ctx.error(text);
+        }
         // The message follows the commit of its unit.
         let listeners = &mut ctx.node.listeners;
         listeners

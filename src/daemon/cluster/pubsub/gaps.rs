@@ -208,7 +208,7 @@ fn interrupt(node: &mut Node, net: &mut Net<'_, Node>, mut subscribers: Vec<Conn
         // A balancer sends the notice itself, when it has restored the subscriptions.
         if matches!(format, ReplyFormat::Line | ReplyFormat::Json) && !client.is_guarded() {
             let notice = reply::encoded(format, |it| it.relay(MISSED));
-            output::push(node, net, conn, &notice);
+            output::push(node, net, conn, &notice.into());
         } else if client.is_guarded() && broadcast::has_pending_message(&node.cluster, conn) {
             // Without the replies, its balancer would report these messages as lost, and so cause the next gap.
             net.call_later(Duration::ZERO, move |cx| {

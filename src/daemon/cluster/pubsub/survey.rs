@@ -18,6 +18,7 @@ use crate::node::pubsub::PATTERN_TOO_LONG;
 use crate::node::waits::{Reason, Wait};
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
+use crate::store::working;
 use crate::wire::decode::Value;
 use crate::wire::number;
 use crate::wire::request::Args;
@@ -79,6 +80,8 @@ fn pubsub<T>(
     let glob = pattern.map(Glob::new);
     let names = subscribers.keys();
     let names = names.filter(|name| glob.as_ref().is_none_or(|glob| glob.matches(name)));
+    let bytes = names.clone().map(|name| size_of::<Value>() + name.len());
+    working::ask(3 * bytes.sum::<usize>())?;
     Ok(Value::Array(
         names.map(|name| Value::Bulk(name.to_vec())).collect(),
     ))
@@ -109,10 +112,15 @@ fn list(ctx: &Context<'_, '_, '_>, options: Args<'_>) -> Result<Value, Vec<u8>> 
         let awaits_elements = ctx.node.waiting.blocked.commands.contains_key(&client.conn);
         client.describe(ctx.net, awaits_elements) + &wait_of(&ctx.node.waiting, client, now) + "\n"
     };
-    let lines: String = filter
-        .select(&ctx.node.clients, &ctx.node.waiting, now, ctx.conn)
-        .map(line)
-        .collect();
+    let mut lines = String::new();
+    for client in filter.select(&ctx.node.clients, &ctx.node.waiting, now, ctx.conn) {
+        let line = line(client);
+        if lines.len() + line.len() > lines.capacity() {
+            // The text doubles, and is copied into the reply.
+            working::ask(4 * lines.len())?;
+        }
+        lines.push_str(&line);
+    }
     Ok(Value::Bulk(lines.into_bytes()))
 }
 

@@ -179,6 +179,6 @@ fn apply(node: &mut Node, net: &mut Net<'_, Node>, marker: &Marker, origin: Node
     if let Some(conn) = (node.listeners.cuts).on_marker(marker.guard, origin, &origins) {
         let mut mark = Vec::new();
         Mark::Cut.write(&mut mark);
-        output::push(node, net, conn, &mark);
+        output::push(node, net, conn, &mark.into());
     }
 }

@@ -249,7 +249,7 @@ fn push(cx: &mut Cx<'_, Node>, conns: &[ConnId]) {
         else {
             continue;
         };
-        output::push(cx.app, &mut cx.net, conn, message);
+        output::push(cx.app, &mut cx.net, conn, &message.clone().into());
         if let Some(peers) = cx.app.cluster.peers_mut()
             && edits_slots
             && peers.notices.is_departing()

@@ -23,6 +23,7 @@ use crate::reactor::timer::Nanos;
 
 use crate::node::context::{Context, Flow};
 use crate::node::{Node, Waiting};
+use crate::wire::reply::NO_MEMORY_LEFT;
 
 /// Hashes that one command can need.
 const NEEDED_MAX: usize = 100;
@@ -55,6 +56,10 @@ pub fn hashes(
         }
     }
     match hashes.len() == needed.len() {
+        true if hashes.iter().any(String::is_empty) => {
+            passwords.forget_failures();
+            Err(ctx.error(NO_MEMORY_LEFT))
+        }
         true => Ok(hashes),
         false if !has_places => Err(ctx.error(TOO_MANY_WAITING)),
         false => {

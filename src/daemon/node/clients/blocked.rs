@@ -3,6 +3,7 @@
 //! [`exec::blocking`](crate::exec::blocking) describes how they are served.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Bound;
 
 use crate::command::ranges::MAIN;
 use crate::command::route::Owners;
@@ -251,6 +252,8 @@ pub struct Queues {
     by_key: BTreeMap<DbKey, BTreeMap<Interest, BTreeSet<u64>>>,
     /// Keys that may have elements, in the order of their changes.
     ready: VecDeque<DbKey>,
+    /// If all keys may have elements: where those begin that are not examined yet. They precede `ready`.
+    unexamined: Option<Bound<DbKey>>,
     /// Commands of clients whose node was notified, with the time of that.
     notified: BTreeMap<Watcher, (Nanos, Waiter)>,
 }
@@ -391,18 +394,23 @@ impl Queues {
 
     /// All keys may have changed.
     pub fn on_all_changed(&mut self) {
-        self.ready = self.by_key.keys().cloned().collect();
+        self.ready.clear();
+        self.unexamined = (!self.by_key.is_empty()).then_some(Bound::Unbounded);
     }
 
     /// Whether a key may have elements, or a client its reply.
     #[inline]
     pub fn has_ready(&self) -> bool {
-        !self.ready.is_empty() || !self.decided.is_empty()
+        !self.ready.is_empty() || self.unexamined.is_some() || !self.decided.is_empty()
     }
 
     /// The next key that may have elements, and the interests in it.
     pub fn take_ready(&mut self) -> Option<(DbKey, Vec<Interest>)> {
-        let key = self.ready.pop_front()?;
+        let from = self.unexamined.take();
+        let next = from.and_then(|it| self.by_key.range((it, Bound::Unbounded)).next());
+        let next = next.map(|(key, _)| key.clone());
+        self.unexamined = next.clone().map(Bound::Excluded);
+        let key = next.or_else(|| self.ready.pop_front())?;
         let interests = self
             .by_key
             .get(&key)

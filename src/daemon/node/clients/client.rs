@@ -97,6 +97,8 @@ pub struct Connection {
     pub labels: Option<Box<Labels>>,
     /// Length of the requests that it has sent and that were not executed.
     pub input_bytes: usize,
+    /// The further bytes of their buffer and of their parser.
+    pub input_excess: usize,
     /// The last command.
     pub last_command: Option<CommandId>,
     /// Whether it began with the header of a proxy, such as the balancer.
@@ -369,6 +371,7 @@ impl Client {
         size_of::<Client>()
             + out_bytes
             + self.connection.input_bytes
+            + self.connection.input_excess
             + self.pending.bytes
             + self.pending.queue.bytes()
             + self
@@ -379,7 +382,7 @@ impl Client {
             + self
                 .transaction
                 .as_ref()
-                .map_or(0, |transaction| transaction.bytes())
+                .map_or(0, |transaction| transaction.weight())
             + keys.sum::<usize>()
             + self.tracking.as_ref().map_or(0, |it| it.memory())
             + subscriptions.map_or(0, |all| {
@@ -529,6 +532,7 @@ impl Clients {
             unleased_at: None,
             labels: None,
             input_bytes: 0,
+            input_excess: 0,
             last_command: None,
             is_proxied: false,
             guard: None,

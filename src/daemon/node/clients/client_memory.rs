@@ -18,6 +18,12 @@ use crate::node::shortage::WAIT_NANOS_MAX;
 
 /// Clients with fewer bytes are not closed for the memory of the process: that would not help.
 const LARGE_BYTES: usize = 64 << 10;
+/// The same once most of the reserve is used up: thousands of smaller ones have then taken it.
+const CRITICAL_LARGE_BYTES: usize = 8 << 10;
+/// With fewer eighths of the reserve left, those smaller clients are closed.
+const CRITICAL_EIGHTHS: isize = 3;
+/// With fewer eighths left, a client is closed as soon as its buffers grow.
+pub const EXHAUSTED_EIGHTHS: isize = 2;
 /// Bytes that all clients together may keep, however little memory the process has.
 const TOTAL_BYTES_MIN: usize = 4 << 20;
 /// A client does not read if it has so much unsent output, which has not fallen for so long.
@@ -61,6 +67,10 @@ pub fn evict(node: &mut Node, net: &mut Net<'_, Node>) {
     {
         return;
     }
+    let large_bytes = match account.eighths_left(0) < CRITICAL_EIGHTHS {
+        true => CRITICAL_LARGE_BYTES,
+        false => LARGE_BYTES,
+    };
     // Clients that only wait for their last replies free their memory soon.
     let leaving =
         clients(node, net).filter(|(it, _)| closing::has_begun(&node.clients, net, it.conn));
@@ -78,7 +88,7 @@ pub fn evict(node: &mut Node, net: &mut Net<'_, Node>) {
     while let Some((bytes, conn)) = evictable.pop() {
         let limit = match () {
             () if total > bytes_max => "maxmemory-clients",
-            () if lacking > 0 && bytes >= LARGE_BYTES && total > TOTAL_BYTES_MIN => {
+            () if lacking > 0 && bytes >= large_bytes && total > TOTAL_BYTES_MIN => {
                 "the process can spare"
             }
             () => break,

@@ -50,6 +50,13 @@ impl Transaction {
         self.bytes
     }
 
+    /// The length of a request whose copies take as much memory as this transaction when it runs. A short command
+    /// takes more for its parsed form than for its bytes.
+    pub fn weight(&self) -> usize {
+        const COMMAND_BYTES: usize = 96;
+        self.bytes + COMMAND_BYTES * self.len()
+    }
+
     /// Adds a command.
     pub fn queue(&mut self, args: Args<'_>) {
         let owned = OwnedArgs::copy(args);

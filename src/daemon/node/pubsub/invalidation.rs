@@ -19,6 +19,7 @@ use std::sync::Arc;
 use crate::command::id::CommandId;
 use crate::command::resolve;
 use crate::command::spec::{CommandSpec, flag};
+use crate::machine::account::Account;
 use crate::node::clients::ticket::Ticket;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
@@ -255,7 +256,7 @@ pub fn send(node: &mut Node, net: &mut Net<'_, Node>) {
 #[inline(never)]
 fn send_to_all(node: &mut Node, net: &mut Net<'_, Node>) {
     limit_keys(node);
-    add_broadcasts(&mut node.clients, &mut node.listeners);
+    add_broadcasts(&mut node.clients, &mut node.listeners, &node.memory.account);
     for conn in std::mem::take(&mut node.listeners.tracking.with_messages) {
         send_to(node, net, conn);
     }
@@ -271,7 +272,8 @@ pub fn send_to(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
     let Some(tracking) = &mut client.tracking else {
         return;
     };
-    let due = tracking.take_before(next);
+    let due = tracking.take_before(next).into_iter();
+    let due = Vec::from_iter(due.map(|it| within_memory(it, &node.memory.account)));
     if tracking.is_waiting() {
         node.listeners.tracking.with_messages.insert(conn);
     }
@@ -305,11 +307,14 @@ pub fn send_due(
     }
 }
 
-/// Forgets keys beyond `tracking-table-max-keys`: their readers would not hear of changes.
+/// Forgets keys beyond `tracking-table-max-keys` or an eighth of the memory. Their readers get a message, because they
+/// would not hear of changes.
 fn limit_keys(node: &mut Node) {
+    const MEMORY_DIVISOR: usize = 8;
+    let bytes_max = node.memory.account.bytes_max() / MEMORY_DIVISOR;
     let keys_max = node.config.options.tracking_keys_max;
     let table = &mut node.listeners.tracking;
-    while let Some((key, readers)) = table.remove_excess(keys_max) {
+    while let Some((key, readers)) = table.remove_excess(keys_max, bytes_max) {
         for conn in readers {
             let client = node.clients.get_mut(conn);
             let tracking = client.and_then(|client| client.tracking.as_mut());
@@ -322,7 +327,7 @@ fn limit_keys(node: &mut Node) {
 }
 
 /// Adds the messages of this turn for clients with prefixes. None of them gets the name of a key that it may not read.
-fn add_broadcasts(clients: &mut Clients, listeners: &mut Listeners) {
+fn add_broadcasts(clients: &mut Clients, listeners: &mut Listeners, account: &Account) {
     let table = &mut listeners.tracking;
     for prefix in table.prefixes.values_mut() {
         let changed = std::mem::take(&mut prefix.changed);
@@ -342,13 +347,20 @@ fn add_broadcasts(clients: &mut Clients, listeners: &mut Listeners) {
             let keys = keys.filter(|key| login.may_track(key)).cloned();
             let keys: Vec<Box<[u8]>> = keys.collect();
             if !keys.is_empty() {
-                tracking.add(
-                    Invalidation::Keys(keys),
-                    changed.values().all(|&writer| writer == conn),
-                );
+                let is_own = changed.values().all(|&writer| writer == conn);
+                tracking.add(within_memory(Invalidation::Keys(keys), account), is_own);
                 table.with_messages.insert(conn);
             }
         }
+    }
+}
+
+/// The same message, or one about all keys if it is long and the process cannot hold a copy for each client.
+fn within_memory(message: Invalidation, account: &Account) -> Invalidation {
+    const SHORT_BYTES: usize = 1 << 10;
+    match account.spare() < 0 && message.bytes() > SHORT_BYTES {
+        true => Invalidation::All,
+        false => message,
     }
 }
 

@@ -15,6 +15,8 @@ use crate::slot;
 
 /// Bytes of keys in the messages of a client beyond which a single one invalidates its whole cache.
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
+/// The memory of a key in the table besides its name and its readers, in bytes.
+pub const KEY_BYTES: usize = 128;
 
 /// Which keys are noted for a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -40,7 +42,8 @@ pub enum Invalidation {
 }
 
 impl Invalidation {
-    fn bytes(&self) -> usize {
+    /// The memory of its keys, in bytes.
+    pub(super) fn bytes(&self) -> usize {
         match self {
             Invalidation::Keys(keys) => keys.iter().map(|key| size_of_val(key) + key.len()).sum(),
             Invalidation::All => 0,
@@ -231,6 +234,8 @@ pub struct Tracking {
     keys: BTreeMap<Box<[u8]>, Vec<ConnId>>,
     /// Number of pairs of a key and a client.
     items: usize,
+    /// Bytes of the names of these keys.
+    name_bytes: usize,
     /// The key that was removed last because there were too many.
     removed: Box<[u8]>,
     /// Number of changes so far.
@@ -281,6 +286,7 @@ impl Tracking {
         let Some(readers) = self.keys.get_mut(key) else {
             self.keys.insert(key.into(), vec![conn]);
             self.items += 1;
+            self.name_bytes += key.len();
             return;
         };
         if let Err(at) = readers.binary_search(&conn) {
@@ -313,8 +319,11 @@ impl Tracking {
     }
 
     fn forget(&mut self, key: &[u8]) -> Vec<ConnId> {
-        let readers = self.keys.remove(key).unwrap_or_default();
+        let Some(readers) = self.keys.remove(key) else {
+            return Vec::new();
+        };
         self.items -= readers.len();
+        self.name_bytes -= key.len();
         readers
     }
 
@@ -322,12 +331,22 @@ impl Tracking {
     pub fn forget_all(&mut self) {
         self.keys.clear();
         self.items = 0;
+        self.name_bytes = 0;
     }
 
-    /// Forgets a key if there are more than `keys_max`, and returns it with its readers: one key after the other, in
-    /// their order.
-    pub fn remove_excess(&mut self, keys_max: usize) -> Option<(Box<[u8]>, Vec<ConnId>)> {
-        if self.keys.len() <= keys_max {
+    /// The memory of the keys and their readers, in bytes.
+    fn bytes(&self) -> usize {
+        self.name_bytes + KEY_BYTES * self.keys.len() + 2 * size_of::<ConnId>() * self.items
+    }
+
+    /// Forgets a key if there are more than `keys_max`, or if they take more than `bytes_max`. Returns it with its
+    /// readers: one key after the other, in their order.
+    pub fn remove_excess(
+        &mut self,
+        keys_max: usize,
+        bytes_max: usize,
+    ) -> Option<(Box<[u8]>, Vec<ConnId>)> {
+        if self.keys.len() <= keys_max && self.bytes() <= bytes_max {
             return None;
         }
         let after = (Bound::Excluded(&*self.removed), Bound::Unbounded);
@@ -373,7 +392,7 @@ mod tests {
             for key in [b"a", b"b", b"c", b"d"] {
                 tracking.on_read(ConnId::NONE, key);
             }
-            while let Some((key, readers)) = tracking.remove_excess(2) {
+            while let Some((key, readers)) = tracking.remove_excess(2, usize::MAX) {
                 assert_eq!(readers, [ConnId::NONE], "{round}");
                 removed.extend(key);
             }

@@ -10,6 +10,12 @@ use crate::wire::number;
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 
+/// The longest name of a client or of its library. The slow log and `CLIENT LIST` copy it.
+pub const LABEL_BYTES_MAX: usize = 1 << 10;
+/// The error of a longer one.
+pub const LABEL_TOO_LONG: &str =
+    "ERR the name of a client or of its library has at most 1024 bytes";
+
 /// Whether a text can name a client: printable ASCII without blanks.
 pub fn is_label(text: &[u8]) -> bool {
     text.iter().all(u8::is_ascii_graphic)
@@ -50,6 +56,9 @@ fn set_label(
     text: &[u8],
     label: impl FnOnce(&mut Labels) -> &mut Vec<u8>,
 ) {
+    if text.len() > LABEL_BYTES_MAX {
+        return reply.error(LABEL_TOO_LONG);
+    }
     if !is_label(text) {
         let error = format!("ERR {what} cannot contain spaces, newlines or special characters.");
         return reply.error(&error);

@@ -11,7 +11,7 @@ use crate::wire::number;
 use crate::wire::reply::{Reply, ReplyFormat};
 use crate::wire::request::Args;
 
-use super::client::is_label;
+use super::client::{LABEL_BYTES_MAX, LABEL_TOO_LONG, is_label};
 use super::{sentinel, transaction};
 use crate::command::id::CommandId;
 use crate::exec::command::NO_CLUSTER;
@@ -64,6 +64,9 @@ pub fn hello(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
             credentials = Some((options.at(1), options.at(2)));
             options = options.skip(3);
         } else if parse::is(word, "SETNAME") && options.len() >= 2 {
+            if options.at(1).len() > LABEL_BYTES_MAX {
+                return ctx.error(LABEL_TOO_LONG);
+            }
             if !is_label(options.at(1)) {
                 return ctx.error(
                     "ERR Client names cannot contain spaces, newlines or special characters.",

@@ -1,11 +1,14 @@
 //! Replies and errors as JSON.
 
+use crate::machine::account;
 use crate::wire::decode::Value;
 use crate::wire::http::{Response, problem};
-use crate::wire::reply::{Reply, ReplyFormat};
+use crate::wire::reply::{REPLY_TOO_LONG, Reply, ReplyFormat};
 
 /// The media type of JSON.
 pub const JSON: &str = "application/json";
+/// A body of this length is built however little memory is left.
+const BODY_BYTES_MIN: usize = 1 << 20;
 
 /// Writes a reply that was decoded.
 pub fn write(value: &Value, reply: &mut Reply<'_>) {
@@ -56,8 +59,14 @@ pub fn tag_maps(value: &mut Value) {
 /// A response with the JSON value that `fill` writes.
 pub fn response(fill: impl FnOnce(&mut Reply<'_>)) -> Response {
     let mut body = Vec::new();
-    fill(&mut Reply::new(&mut body, ReplyFormat::Json));
-    Response::new(200, JSON, body)
+    // The buffer doubles when it grows.
+    let bytes_max = BODY_BYTES_MIN.max(account::spare_bytes() / 3);
+    let mut reply = Reply::new(&mut body, ReplyFormat::Json).with_bytes_max(bytes_max);
+    fill(&mut reply);
+    match reply.is_over_limit() {
+        true => problem(500, REPLY_TOO_LONG.trim_start_matches("ERR ")),
+        false => Response::new(200, JSON, body),
+    }
 }
 
 /// A response with a key and its JSON document. The text is not parsed, so its numbers and its order stay.

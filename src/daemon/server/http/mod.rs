@@ -44,7 +44,7 @@ use crate::node::{Config, Node};
 use crate::reactor::app::Cx;
 use crate::reactor::protocol::{Protocol, Reason};
 use crate::reactor::timer::Nanos;
-use crate::wire::decode::{Decoder, Limits};
+use crate::wire::decode::{self, Decoder, Limits};
 use crate::wire::encode::encode_request;
 use crate::wire::http::{Parser, Progress, Rejection, Request, Response, date, problem};
 use crate::wire::reply::ReplyFormat;
@@ -346,6 +346,13 @@ impl HttpSession {
         };
         if !unconverted.bytes.is_empty() {
             unconverted.decoded_bytes += unconverted.bytes.len();
+            if unconverted.decoded_bytes > decode::SHORT_BYTES_MAX
+                && (cx.app.memory.account).is_critical(decode::decoded_bytes(&unconverted.bytes))
+            {
+                log::warn!("closing an HTTP connection: the process has no memory for its reply");
+                cx.net.abort_connection();
+                return false;
+            }
             self.decoder.feed(&std::mem::take(&mut unconverted.bytes));
         }
         while !exchange.has_all_replies() {

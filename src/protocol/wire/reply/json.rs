@@ -1,21 +1,29 @@
 //! Strings and maps in the JSON format.
 
 use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
+/// A long string is encoded in pieces, so that it is not copied whole. Base64 pads no multiple of three bytes.
+const PIECE_BYTES: usize = 3 << 14;
 
 /// A JSON string, or `{"base64":"…"}` when `value` is not UTF-8.
 pub(super) fn json_string(value: &[u8], out: &mut Vec<u8>) {
     match std::str::from_utf8(value) {
-        Ok(text) => {
-            // Serialising a &str into memory cannot fail.
-            out.extend_from_slice(serde_json::Value::from(text).to_string().as_bytes());
+        Ok(mut rest) => {
+            out.push(b'"');
+            while !rest.is_empty() {
+                let (piece, after) = rest.split_at(rest.floor_char_boundary(PIECE_BYTES));
+                let quoted = serde_json::to_vec(piece).expect("a string is valid JSON");
+                out.extend_from_slice(&quoted[1..quoted.len() - 1]);
+                rest = after;
+            }
+            out.push(b'"');
         }
         Err(_) => {
             out.extend_from_slice(b"{\"base64\":\"");
-            out.extend_from_slice(
-                base64::engine::general_purpose::STANDARD
-                    .encode(value)
-                    .as_bytes(),
-            );
+            for piece in value.chunks(PIECE_BYTES) {
+                out.extend_from_slice(STANDARD.encode(piece).as_bytes());
+            }
             out.extend_from_slice(b"\"}");
         }
     }

@@ -117,6 +117,11 @@ impl Passwords {
         next.input.take()
     }
 
+    /// Forgets the computations that have lacked memory, so that they are repeated.
+    pub(super) fn forget_failures(&mut self) {
+        self.recent.retain(|(_, hash)| !hash.is_empty());
+    }
+
     /// Keeps the result of the running computation for its clients, which are returned.
     pub(super) fn end(&mut self, hash: String) -> Vec<ConnId> {
         self.is_running = false;
