@@ -39,9 +39,11 @@ fn holes_left() -> MutexGuard<'static, usize> {
     reason = "no result depends on this thread"
 )]
 pub fn guard() {
-    let limit = fs::read_to_string("/proc/sys/vm/max_map_count").ok();
-    let limit = limit.and_then(|it| it.trim().parse::<usize>().ok());
-    let Some(limit) = limit.filter(|_| allocator::unmaps_free_pages()) else {
+    if !allocator::unmaps_free_pages() {
+        return;
+    }
+    let text = fs::read_to_string("/proc/sys/vm/max_map_count").unwrap_or_default();
+    let Ok(limit) = text.trim().parse::<usize>() else {
         return;
     };
     let budget = *BUDGET.get_or_init(|| limit / 4 * 3);

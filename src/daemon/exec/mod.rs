@@ -9,7 +9,7 @@
 //!
 //! - [`unit`](mod@unit): a request as a value. [`run`](mod@run): the plan of one run, and the writes of the node
 //!   itself.
-//! - [`admit`]: leadership, memory and log space, before the first write. [`sizes`]: values that would not fit.
+//! - [`admit`]: leadership, memory and log space, before the first write. [`sizes`] and `pending`: what would not fit.
 //! - [`shortage`]: what precedes a refusal at the hard limit. [`demands`]: a cache evicts for a large write.
 //!   [`defragment`]: the memory of deleted values returns.
 //! - [`command`]: the one function that executes a command. [`account`]: MONITOR, statistics and the slow log.
@@ -33,6 +33,7 @@ pub mod migrate;
 pub mod missing;
 pub mod once;
 pub(crate) mod overload;
+mod pending;
 pub mod reads;
 pub mod release;
 pub mod run;

@@ -7,7 +7,6 @@ use crate::command::id::CommandId;
 use crate::command::modules::{ModuleCall, ModuleType};
 use crate::command::op::Action;
 use crate::command::spec::CommandSpec;
-use crate::command::stream_id::GroupRead;
 use crate::config::VALUE_BYTES_MAX;
 use crate::config::memory::MemoryLimit;
 use crate::engine::keyspace::Keyspace;
@@ -16,7 +15,6 @@ use crate::node::Node;
 use crate::node::peers::Peers;
 use crate::store::modules::key::checked_len;
 use crate::store::stored_key::StoredKey;
-use crate::store::types::stream_groups;
 use crate::store::{modules, working};
 use crate::wire::rdb::write;
 use crate::wire::reply::NO_MEMORY_LEFT;
@@ -24,6 +22,7 @@ use crate::wire::request::Args;
 
 use super::command::Step;
 use super::overload::COPIES;
+use super::pending;
 
 /// Requests and changes of more bytes need memory for their copies before they are accepted.
 pub const LONG_BYTES: usize = 1 << 20;
@@ -142,31 +141,6 @@ impl<'n> Limits<'n> {
         lacks_memory.then(|| working::refuse(needed))
     }
 
-    /// The error of an XREADGROUP whose new pending entries would exceed the memory. Each has the names of its group
-    /// and its consumer, in several records.
-    fn pending_error(self, db: u8, read: &GroupRead<'_>) -> Option<&'static str> {
-        /// These records besides the names, with their undo records.
-        const PENDING_BYTES: usize = 400;
-        let each = PENDING_BYTES + 8 * (read.group.len() + read.consumer.len());
-        let count = read.count.unwrap_or(usize::MAX);
-        let is_small = count.saturating_mul(each * read.keys.len()) <= LONG_BYTES;
-        if is_small || read.no_ack || self.keyspace.borrowed().is_some() {
-            return None;
-        }
-        let delivered = |key| {
-            let stored = self.keyspace.lookup(db, key, self.at_ms)?;
-            let undelivered = stream_groups::count_undelivered(stored.read(), read.group);
-            (undelivered < usize::MAX).then(|| undelivered.min(count))
-        };
-        let streams = read.keys.iter().zip(&read.after);
-        let new = streams.filter(|(_, after)| after.is_none());
-        let needed = each * new.filter_map(|(key, _)| delivered(key)).sum::<usize>();
-        let exceeds_others = needed > LONG_BYTES.max(self.spare_of_others());
-        working::ask(needed)
-            .err()
-            .or(exceeds_others.then_some(REPLICAS_LACK_MEMORY))
-    }
-
     pub(crate) fn spare_of_others(self) -> usize {
         self.peers
             .map_or(usize::MAX, |it| it.conditions.spare_bytes())
@@ -191,7 +165,7 @@ impl<'n> Limits<'n> {
                     .calls()
                     .find_map(|(key, call)| self.padding_error((db, key), call));
             }
-            Command::Many(Many::ReadGroup(read)) => return self.pending_error(db, read),
+            Command::Many(Many::ReadGroup(read)) => return pending::read_error(self, db, read),
             Command::Many(Many::Restore { key, payload, .. }) => {
                 return self.payload_error((db, key), payload);
             }
@@ -317,6 +291,13 @@ impl<'n> Limits<'n> {
                 Action::ZRemRangeByRank { .. }
                 | Action::ZRemRangeByScore { .. }
                 | Action::ZRemRangeByLex { .. } => bytes(op.key, &op.action),
+                Action::XAck { .. }
+                | Action::XAckDel { .. }
+                | Action::XNack { .. }
+                | Action::XClaim { .. }
+                | Action::XRevised { .. }
+                | Action::XAutoClaim { .. }
+                | Action::XGroupDelConsumer { .. } => return pending::change_error(self, op),
                 _ => return None,
             },
             Command::Many(Many::Count {

@@ -31,8 +31,8 @@ use crate::features::loans::access;
 const SILENCE_NANOS_MAX: Nanos = 1_200_000_000;
 /// How long the command of a notified node is kept.
 const NOTIFIED_NANOS_MAX: Nanos = 60_000_000_000;
-/// The replies to the readers of streams take this part of the spare memory at once, or at least so many bytes. They
-/// are copied again after their commit.
+/// The clients that are served at once take this part of the spare memory, or at least so many bytes. One element may
+/// be copied for thousands of them, and again after the commit. The next tick serves the others.
 const REPLIES_DIVISOR: isize = 8;
 const REPLIES_BYTES_MIN: isize = 1 << 20;
 
@@ -51,11 +51,13 @@ pub fn serve(node: &mut Node, net: &mut Net<'_, Node>, handle: Handle) {
         }
         for interest in interests {
             let mut after = 0;
-            // One entry of a stream may be copied for thousands of clients. Reading does not remove it, so the next
-            // tick can serve those for which the memory does not suffice now.
-            let copies_entries = matches!(interest, Interest::Entries | Interest::Group(..));
+            // A stream with many readers must not keep those of other streams waiting.
+            let reads_entries = matches!(interest, Interest::Entries | Interest::Group(..));
+            let has_memory = |node: &Node, after: u64| {
+                node.memory.account.spare() >= spare_min || reads_entries && after == 0
+            };
             while is_ready(&node.engine, &key, &interest)
-                && !(copies_entries && after > 0 && node.memory.account.spare() < spare_min)
+                && has_memory(node, after)
                 && let Some((number, waiter)) =
                     node.waiting.blocked.queues.next(&key, &interest, after)
             {

@@ -231,6 +231,33 @@ def xreadgroup_is_refused_if_its_pending_entries_exceed_the_memory():
 
 
 @scenario(only_marline=True, seconds=200)
+def claims_and_deletions_of_too_many_pending_entries_are_refused():
+    old, new = "a" * 60, "b" * 60
+    with small_node() as (_, connect):
+        client = connect()
+        expect(client, ("XGROUP CREATE s order-processors 0 MKSTREAM", "OK"))
+        for _ in range(10):
+            pipeline(client, *["XADD s * a 1"] * 10_000, f"XREADGROUP GROUP order-processors {old} STREAMS s >")
+        equal(client.call("XPENDING", "s", "order-processors")[0], 100_000)
+        longer = new * 4
+        expect(client, (f"XAUTOCLAIM s order-processors {longer} 0 0 COUNT 1000000 JUSTID", OOM))
+        expect(client, (f"XREADGROUP GROUP order-processors {longer} CLAIM 0 STREAMS s >", OOM))
+        equal(len(client.call(*f"XAUTOCLAIM s order-processors {new} 0 0 COUNT 5000 JUSTID".split())[1]), 5000)
+        expect(client, (f"XGROUP DELCONSUMER s order-processors {new}", 5000))
+
+
+@scenario(only_marline=True, seconds=200)
+def an_element_passes_through_more_blocked_clients_than_the_memory_has_copies():
+    value = b"x" * 900_000
+    with small_node() as (node, connect), concurrent.futures.ThreadPoolExecutor(300) as threads:
+        replies = [threads.submit(connect().call, "BLMOVE", "q", "q", "LEFT", "RIGHT", 0) for _ in range(300)]
+        eventually(lambda: info(node)["blocked_clients"] == "300", "the clients do not wait", 20)
+        equal(connect().call("RPUSH", "q", value), 1)
+        check(all(it.result() == value for it in replies), "a reply differs")
+        equal(node.call("LLEN", "q"), 1)
+
+
+@scenario(only_marline=True, seconds=200)
 def incomplete_requests_and_long_keys_of_many_clients_do_not_end_a_node():
     def blocking(number):
         return encode(["BLPOP", *(f"{number} {it}".ljust(60_000) for it in range(10)), 0])

@@ -56,7 +56,10 @@ pub fn report(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>)
 pub fn send(ctx: &mut Context<'_, '_, '_>, line: &str, receives: impl Fn(ConnId) -> bool) {
     let mut encoded: Vec<(ReplyFormat, Pushed)> = Vec::new();
     for conn in ctx.node.listeners.monitors.clone() {
-        let Some(client) = ctx.node.clients.get(conn).filter(|_| receives(conn)) else {
+        if !receives(conn) {
+            continue;
+        }
+        let Some(client) = ctx.node.clients.get(conn) else {
             continue;
         };
         let format = client.modes.format;

@@ -474,6 +474,15 @@ pub fn count_undelivered(entry: Entry<'_>, group: &[u8]) -> usize {
     stream.and_then(count).unwrap_or(usize::MAX)
 }
 
+/// Number of the pending entries of a group, or of one of its consumers.
+pub fn count_pending(entry: Entry<'_>, group: &[u8], consumer: Option<&[u8]>) -> usize {
+    let first = StreamId::default();
+    Stream::of_entry(entry).map_or(0, |stream| match consumer {
+        Some(consumer) => stream.pending_of(group, consumer, first).len(),
+        None => stream.pending(group, first).len(),
+    })
+}
+
 /// Whether XREADGROUP with `>` has a result or an error. `claim_ms`: the argument of CLAIM.
 pub fn has_result(entry: Entry<'_>, group: &[u8], claim_ms: Option<u64>, now_ms: u64) -> bool {
     let can_claim = |(stream, idle_ms): (Stream<'_>, u64)| {
