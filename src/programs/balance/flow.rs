@@ -433,23 +433,35 @@ pub(super) fn tick(cx: &mut Cx<'_, Balancer>) {
         reclaim_overdraft(cx);
     }
     if (cx.app.backlog.full_since).is_some_and(|since| now - since >= STALLED) {
-        // No client is read, so replies will free that memory without a disconnect.
-        let spared = bytes_awaiting_nodes(cx);
-        let has_stalled = |it: &Flow| it.has_stalled_for(STALLED, now);
-        disconnect_largest(cx, resumed_bytes(cx.app), spared, has_stalled);
+        disconnect_stalled(cx, now);
     }
 }
 
-/// The memory of the clients that wait for their nodes, in bytes.
-fn bytes_awaiting_nodes(cx: &Cx<'_, Balancer>) -> usize {
+/// No client is read: disconnects those that have stalled, unless the others will free enough memory.
+fn disconnect_stalled(cx: &mut Cx<'_, Balancer>, now: Nanos) {
+    let bytes_max = resumed_bytes(cx.app);
+    let has_stalled = |flow: &Flow| flow.has_stalled_for(STALLED, now);
+    let is_at_fault = |flow: &Flow| flow.unread_bytes > 0 || !flow.awaits_room();
+    let of_nodes = bytes_of(cx, awaits_node);
+    disconnect_largest(cx, bytes_max, of_nodes, |it| {
+        has_stalled(it) && is_at_fault(it)
+    });
+    // The others send nothing because they are not read. They go only if they would otherwise wait for ever.
+    let of_active = bytes_of(cx, |client, _| !has_stalled(&client.flow));
+    disconnect_largest(cx, bytes_max, of_active, has_stalled);
+}
+
+/// The memory of the `selected` clients, in bytes. That function also gets whether the client has unread output.
+fn bytes_of(cx: &Cx<'_, Balancer>, selected: impl Fn(&Client, bool) -> bool) -> usize {
     let mut bytes = 0;
     for (&id, client) in &cx.app.clients {
         let counts = cx.app.budget.overdrawing() != Some(id);
-        if counts && awaits_node(client, cx.net.is_congested_of(id)) {
+        if counts && selected(client, cx.net.is_congested_of(id)) {
             let conn = client
                 .upstream
                 .and_then(|key| cx.app.upstreams.get(key)?.conn);
             bytes += client.flow.charged + conn.map_or(0, |it| cx.net.out_len_of(it));
+            bytes += cx.net.out_len_of(id);
         }
     }
     bytes
